@@ -81,13 +81,13 @@ const shown = readPage('ALGORITHM.md')
     return begins.join('').replaceAll(' ', '')
   })
 
-t.test('three peers run the exchange that opens ALGORITHM.md', async (t) => {
+t.test('three peers reproduce the exchange shown at the start of ALGORITHM.md', async (t) => {
   const [, opening = ''] = readPage('ALGORITHM.md').text.split(/^## /m)
   const figures = [...opening.matchAll(/^```text\n(.*?)\n```$/gms)].map(([, figure]) => figure)
   t.strictSame(figures, runExchange())
 })
 
-t.test('peers send the messages in ALGORITHM.md', async (t) => {
+t.test('peers send the exact bytes shown in ALGORITHM.md', async (t) => {
   const pair = new Pair()
   const [digest, delta] = pair.pass(20)
   const [heartbeat] = pair.pass(20).filter(({ bytes }) => bytes[2] === 1)
@@ -103,7 +103,7 @@ t.test('peers send the messages in ALGORITHM.md', async (t) => {
   for (const [i, message] of sent.entries()) t.equal(shown[i], message?.bytes.toString('hex'))
 })
 
-t.test('peers understand the bytes in ALGORITHM.md', async (t) => {
+t.test('a peer decodes the messages shown in ALGORITHM.md', async (t) => {
   const b = new Gossip(config, seededRandom(2))
   b.start(names[1], began + 1, 0)
   const [, delta, set, say] = shown.map((hex) => Buffer.from(hex, 'hex'))
@@ -124,13 +124,13 @@ t.test('peers understand the bytes in ALGORITHM.md', async (t) => {
   )
 })
 
-t.test('the hello in ALGORITHM.md is valid', async (t) => {
+t.test('the hello message in ALGORITHM.md matches the encoder and the decoder', async (t) => {
   const hello = { instance: '0011223344556677', serial: 1, cluster: 'telepathine', name: names[1], compress: undefined }
   t.equal(shown[5], Buffer.from(encodeHello(hello)).toString('hex'))
   t.strictSame(decodeHello(Buffer.from(shown[5] ?? '', 'hex').subarray(12)), hello)
 })
 
-t.test('a caller and a worker send the call in ALGORITHM.md and its response', async (t) => {
+t.test('the call and response in ALGORITHM.md match their actual encoding', async (t) => {
   const [a, b] = [incarnation32(began), incarnation32(began + 1)]
   const call = callMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
   writeAttemptFields(call, 7, 1, 30_000)
@@ -142,7 +142,7 @@ t.test('a caller and a worker send the call in ALGORITHM.md and its response', a
   t.equal(shown.length, 8, 'there are no other hex blocks')
 })
 
-t.test('the tables in ALGORITHM.md list all kinds of messages', async (t) => {
+t.test('the tables in ALGORITHM.md list every message kind and record kind', async (t) => {
   const { text } = readPage('ALGORITHM.md')
   const between = (from: string, to: string): string => {
     const start = text.indexOf(from)

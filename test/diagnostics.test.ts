@@ -26,7 +26,7 @@ t.test('docs/metrics.md lists all channels, and no others', async (t) => {
   t.strictSame(listed, [...Object.keys(channels), ...tracing])
 })
 
-t.test('subscribe receives the messages of its channel until the subscription ends', async (t) => {
+t.test('a subscriber receives the messages of its channel until it unsubscribes', async (t) => {
   const sim = new Simulation({ peers: 2, seed: 1 })
   const seen: unknown[] = []
   const heard = (message: unknown): void => void seen.push(message)
@@ -44,7 +44,7 @@ t.test('subscribe receives the messages of its channel until the subscription en
   for (const [name, { hasSubscribers }] of Object.entries(channels)) t.equal(hasSubscribers, false, name)
 })
 
-long('the channels report each change of a peer', async (t) => {
+long('the peer channels report each membership change', async (t) => {
   const sim = new Simulation({ peers: 4, seed: 3 })
   const all = (['new', 'start', 'suspect', 'trust', 'stop', 'forgotten'] as const).map((kind) => {
     return [kind, said(t, `telepathine:peer:${kind}`)] as const
@@ -86,7 +86,7 @@ t.test('sent and received messages are reported with kind, peer, transport and s
   t.strictSame(new Set(sent.map(({ kind }) => kind)), new Set(['news', 'heartbeat', 'digest', 'delta']))
 })
 
-t.test('real sockets report connections, garbage and a loaded snapshot', async (t) => {
+t.test('reports connections, invalid traffic and a loaded snapshot when using real sockets', async (t) => {
   const folder = t.testdir()
   const file = join(folder, 'snapshot.json')
   await writeFile(file, JSON.stringify({ incarnation: 5, peers: ['127.0.0.1:1'] }))
@@ -109,7 +109,7 @@ t.test('real sockets report connections, garbage and a loaded snapshot', async (
   await a.stop()
 })
 
-t.test('backpressure is reported when it begins and ends', async (t) => {
+t.test('reports when backpressure starts and ends', async (t) => {
   const sim = new Simulation({ peers: 2, seed: 1 })
   await sim.run(1_000)
   const states = said(t, 'telepathine:backpressure')

@@ -28,7 +28,7 @@ const others = [
   'test/search/README.md',
 ]
 
-t.test('all links of the pages lead somewhere', async (t) => {
+t.test('the docs have no broken links', async (t) => {
   const api = readdirSync(join(top, 'docs/api')).map((file) => `docs/api/${file}`)
   for (const path of [...guides, ...others, ...api]) t.strictSame(brokenLinks(path), [], path)
 })
@@ -45,7 +45,7 @@ long('each anchor of the latest release still exists in README.md and the guides
   }
 })
 
-t.test("no page leads to the registry's package, which is another project", async (t) => {
+t.test('no page installs the unrelated package of the same name from the npm registry', async (t) => {
   const { version } = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
   for (const path of ['README.md', ...guides, ...others]) {
     const { text } = readPage(path)
@@ -56,13 +56,13 @@ t.test("no page leads to the registry's package, which is another project", asyn
   }
 })
 
-t.test('the version is that of a release only while the changelog has no later change', async (t) => {
+t.test('the version ends in -dev if the changelog has unreleased changes, and matches it otherwise', async (t) => {
   const { version } = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
   const [latest] = captured(readPage('CHANGELOG.md').text, /^## (\S+)/gm)
   t.equal(latest, version.endsWith('-dev') ? 'Unreleased' : version)
 })
 
-t.test('only the guides to upgrading and migrating name earlier releases', async (t) => {
+t.test('only the upgrade and migration guides mention earlier releases', async (t) => {
   // Don't match IP addresses, the tarball's name, or longer version numbers of other programs.
   const byNumber = /(?<![\w.-])1\.\d\.\d+(?!\.?\d)|\breleases?\s+\d\S*/gi
   const byAge = /\b(?:earlier|older|old|previous|former)\s+releases?\b/gi
@@ -81,7 +81,7 @@ t.test('README.md links to every guide', async (t) => {
   for (const path of guides) t.ok(links.includes(path), path)
 })
 
-t.test('the new lines of docs/migrating.md are also in its examples', async (t) => {
+t.test('the replacement code in the tables of docs/migrating.md also appears in its examples', async (t) => {
   const { text, blocks } = readPage('docs/migrating.md')
   const cells = [...text.matchAll(/^\| `.*? \| (.*?) \|$/gm)].map(([, cell]) => cell ?? '')
   // Compare each snippet up to its ellipsis, and skip snippets that are only a name.
@@ -95,7 +95,7 @@ t.test('the new lines of docs/migrating.md are also in its examples', async (t) 
     )
 })
 
-t.test('the reference lists all names of the interface', async (t) => {
+t.test('the reference lists the members, events, options and error codes of the public API', async (t) => {
   const { text } = readPage('docs/reference.md')
   const read = (path: string): string => readFileSync(join(top, path), 'utf8')
   const options = read('lib/peer/options.ts').match(/interface TelepathineOptions \{.*?^\}/ms)?.[0] ?? ''
@@ -177,7 +177,7 @@ t.test('each command can be pasted into interactive zsh', async (t) => {
     t.ok(tripsZsh(sample), `catches ${sample}`)
 })
 
-t.test('each command of README.md is only plain words and &&, so cmd.exe reads it as a Unix shell does', async (t) => {
+t.test('commands in README.md use only plain words and &&, so they also work in cmd.exe', async (t) => {
   const isPlain = (command: string): boolean =>
     command.split(' && ').every((part) => /^(npm|npx|node)( [\w.:/=-]+)+$/.test(part))
   const inline = captured(readPage('README.md').text, /`((?:npm|npx|node) [^`]+)`/g)
@@ -191,7 +191,7 @@ t.test('each command of README.md is only plain words and &&, so cmd.exe reads i
     t.notOk(isPlain(sample), `catches ${sample}`)
 })
 
-t.test('each block that does not run gives the reason', async (t) => {
+t.test('each code block that is not run states the reason', async (t) => {
   const silent = [...guides, ...others].flatMap((path) => {
     return readPage(path).blocks.filter(({ info }) => info !== '' && !/^(not run: |needs )\S+/.test(info))
   })

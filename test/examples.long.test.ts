@@ -49,7 +49,7 @@ const examples: Record<string, RegExp[]> = {
 
 t.jobs = 2
 
-t.test('this file runs every example', async (t) => {
+t.test('every example is covered by a test', async (t) => {
   const scripts = readdirSync(join(top, 'simulation/examples')).map((file) => file.replace(/\.ts$/, ''))
   t.strictSame(scripts.sort(), Object.keys(examples).sort())
   t.strictSame(readdirSync(join(top, 'examples')).sort(), [
@@ -71,7 +71,7 @@ t.test('this file runs every example', async (t) => {
 })
 
 for (const [name, expected] of Object.entries(examples)) {
-  t.test(`the example ${name} prints its result and ends by itself`, async (t) => {
+  t.test(`the ${name} example prints its result and exits`, async (t) => {
     const script = new Script(t, `simulation/examples/${name}.ts`)
     t.equal(await script.ended, 0)
     t.match(
@@ -127,7 +127,7 @@ t.test('the event bus example of the original README runs unchanged', async (t) 
   t.strictSame([...script.lines].sort(), [...wanted].sort(), script.stderr)
 })
 
-t.test('a chat line reaches the others, and those who join later', async (t) => {
+t.test('the chat example delivers a message to current members and to those who join later', async (t) => {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(1)
@@ -152,7 +152,7 @@ t.test('a chat line reaches the others, and those who join later', async (t) => 
   t.notMatch(anna.output, 'Anna: hello')
 })
 
-t.test('all pages of the counter show one number, and no click is lost', async (t) => {
+t.test('the counter example shows the same total on every peer, and loses no clicks', async (t) => {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(2)
@@ -189,7 +189,7 @@ async function shows(page: string, wanted: number): Promise<boolean> {
   return false
 }
 
-t.test('the cron runs each time once while membership is stable', async (t) => {
+t.test('the cron example runs each occurrence once while membership is stable', async (t) => {
   const newcomer = await GuideRunner.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
   await newcomer.bring('examples')
   const port = await freePorts(1)
@@ -262,7 +262,7 @@ async function cronRuns(env: object, names: string[], untilMs: number): Promise<
   return { runs, timers: timers.length }
 }
 
-t.test('the cron runs a job once with a period of 30 days, and with a patience of many periods', async (t) => {
+t.test('the cron example runs each job once with a 30-day period or a long PATIENCE_SECONDS', async (t) => {
   const monthly = await cronRuns({ EVERY_SECONDS: 30 * 86_400 }, ['a'], 31 * 86_400_000)
   t.strictSame(monthly, { runs: ['1970-01-31T00:00:00.000Z'], timers: 0 })
   const { runs } = await cronRuns({ EVERY_SECONDS: 1, PATIENCE_SECONDS: 60 }, ['a', 'b'], 100_000)
@@ -317,7 +317,7 @@ function visitorsOn(page: RawClient): string[] {
     .sort()
 }
 
-t.test('the page of visitors names the server of each, and none of a dead one', async (t) => {
+t.test("the online example shows each visitor's server, and drops the visitors of a dead server", async (t) => {
   const [first, , [one = '', other = '']] = await startTwo(t, 'online.js')
   RawClient.ask(t, one, 'GET /live?name=anna')
   const page = RawClient.ask(t, other, 'GET /live?name=ben')
@@ -328,7 +328,7 @@ t.test('the page of visitors names the server of each, and none of a dead one', 
   t.strictSame(visitorsOn(page), [`ben at ${new URL(other).host}`])
 })
 
-t.test('the page of visitors survives bad requests, and drops vanished visitors', async (t) => {
+t.test('the online example survives bad requests, and drops disconnected visitors', async (t) => {
   const [, , [url = '']] = await startTwo(t, 'online.js')
   for (const name of ['', '%00', 'a%0Ab', 'x'.repeat(2_000)]) {
     t.equal(await RawClient.ask(t, url, `GET /live?name=${name}`).status(), 400, name.slice(0, 9))
@@ -343,7 +343,7 @@ t.test('the page of visitors survives bad requests, and drops vanished visitors'
   await until(() => visitorsOn(page).length === 1)
 })
 
-t.test('the death of a server costs each page a few bytes for each of its visitors', async (t) => {
+t.test('the online example sends each page under 100 bytes per visitor when a server dies', async (t) => {
   const [first, , urls] = await startTwo(t, 'online.js')
   const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
   const page = pages[1]!
@@ -355,7 +355,7 @@ t.test('the death of a server costs each page a few bytes for each of its visito
   t.ok(page.socket.bytesRead - before < 300 * 100, `${page.socket.bytesRead - before} bytes for the kill`)
 })
 
-t.test('the cache computes a value once for all processes, until it is dropped', async (t) => {
+t.test('the cache example computes a value once for all processes, until it is invalidated', async (t) => {
   const [first, second, urls] = await startTwo(t, 'cache.js')
   const read = async (): Promise<string[]> => Promise.all(urls.map(async (url) => (await fetch(`${url}tea`)).text()))
   const drop = async (): Promise<Response> => fetch(`${urls[1]}prices`, { method: 'DELETE' })
@@ -375,7 +375,7 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.equal(computed(), 3)
 })
 
-t.test('the cache answers 503 for a failure, and finishes requests at a stop', async (t) => {
+t.test('the cache example responds with 503 on failure, and finishes requests during shutdown', async (t) => {
   const source = exampleSource('cache.js')
     .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${sourceOf(door)}'`)
     .replace('await sleep(1_000)', `if (product === 'bad') throw new Error('no database')\n$&`)
@@ -405,7 +405,7 @@ type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => un
 /** The imports needed by the examples that use entities. */
 const imports = { defineEntity, Entities, createHash, randomUUID }
 
-t.test('the cache keeps a value for its lifetime, and drops it by its key or any of its tags', async (t) => {
+t.test('the cache example keeps a value for its TTL, and invalidates it by key or by tag', async (t) => {
   const [, work] = await member(t)
   let [now, computed] = [0, 0]
   const createCache = copied<CreateCache>('cache.js', 'createCache', { ...imports, Date: { now: () => now } })
@@ -444,7 +444,7 @@ async function simulated<T>(file: string, name: string, use: (recipe: never, wor
   return { cluster, forAll, deploy }
 }
 
-t.test('the cache computes nothing again in a deploy, and removes idle values that have moved', async (t) => {
+t.test('the cache example keeps its values across a rolling deploy, and later evicts idle ones', async (t) => {
   let computed = 0
   const { cluster, forAll, deploy } = await simulated('cache.js', 'createCache', (createCache: CreateCache, work) => {
     return createCache(work, 'cache', () => ++computed, { lifetimeMS: 10_000 })
@@ -460,7 +460,7 @@ t.test('the cache computes nothing again in a deploy, and removes idle values th
   t.equal(computed, 60)
 })
 
-t.test('the cache answers for other keys while thousands wait for a slow one', async (t) => {
+t.test('the cache example serves other keys while thousands of requests wait for a slow one', async (t) => {
   const [, work] = await member(t)
   let finish: (value: string) => void
   const slow = new Promise((resolve) => (finish = resolve))
@@ -473,7 +473,7 @@ t.test('the cache answers for other keys while thousands wait for a slow one', a
   t.strictSame(new Set(await waiting), new Set(['done']))
 })
 
-t.test('the rate limit counts the requests to all processes together', async (t) => {
+t.test('the rate limit example shares one limit across all processes', async (t) => {
   const [, , urls] = await startTwo(t, 'ratelimit.js', ['express', 'express-rate-limit', 'lmdb'])
   const ask = async (i: number): Promise<{ status: number; left: number }> => {
     const { status, headers } = await fetch(urls[i % 2]!)
@@ -483,14 +483,14 @@ t.test('the rate limit counts the requests to all processes together', async (t)
   for (const i of [0, 1]) t.strictSame(await ask(i), { status: 429, left: 0 })
 })
 
-t.test('the services of Nest exchange messages, streams and events', async (t) => {
+t.test("the Nest example's services exchange messages, streams and events", async (t) => {
   const packages = ['@nestjs/core', '@nestjs/common', '@nestjs/microservices', 'reflect-metadata', 'rxjs']
   const [first, second] = await startTwo(t, 'nest/service.js', packages)
   t.match(second.output, /^6\n\[ 1, 2, 3 \]\n/)
   t.ok(await first.says((text) => text.includes('has joined')), first.output)
 })
 
-t.test('the jobs of Nest end before their services close, and the queue closes last', async (t) => {
+t.test('the Nest jobs example finishes its jobs, then closes its services, then its queue', async (t) => {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
@@ -504,7 +504,7 @@ t.test('the jobs of Nest end before their services close, and the queue closes l
   t.match(app.output, /is up\nsending to ada\nsent to ada\nthe mailer is closed\nthe queue is closed\n$/)
 })
 
-t.test('the transport for Nest answers each message as its TCP transport does', async (t) => {
+t.test("the Nest transport returns the same responses as Nest's TCP transport", async (t) => {
   const [peer, work] = await member(t)
   const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
   // The first message is sent before the peer has finished starting.
@@ -535,7 +535,7 @@ t.test('the transport for Nest answers each message as its TCP transport does', 
   t.match(await answerOf(client, 'echo', 1n), { error: TypeError })
 })
 
-t.test('the transport for Nest delivers events as its TCP transport does, and only while it listens', async (t) => {
+t.test("the Nest transport delivers events like Nest's TCP transport, and only while listening", async (t) => {
   const [peer, work] = await member(t)
   const [otherPeer, otherWork] = await member(t, peer)
   const [tcp, own, other] = [await overTCP(t), await serviceOn(t, peer, work), await serviceOn(t, otherPeer, otherWork)]
@@ -561,7 +561,7 @@ t.test('the transport for Nest delivers events as its TCP transport does, and on
   t.strictSame(await answerOf(clientOn(otherPeer, otherWork), 'echo', 1), { values: [1] }, 'the dispatcher goes on')
 })
 
-t.test('the transport for Nest holds thousands of streams, and ends each with its client', async (t) => {
+t.test('the Nest transport handles thousands of streams, and ends them when the client closes', async (t) => {
   const [peer, work] = await member(t)
   const { log } = await serviceOn(t, peer, work)
   const client = clientOn(...(await member(t, peer)))
@@ -581,7 +581,7 @@ interface Topics {
   publish(topic: string, message: unknown): Promise<void>
 }
 
-t.test('a message of a topic reaches its subscribers in order, and no other process', async (t) => {
+t.test('the topics example delivers messages in order, and only to subscribers', async (t) => {
   const errors: unknown[] = []
   const console = { error: (error: unknown) => errors.push(error) }
   const createTopics = copied<(work: Dispatcher) => Topics>('topics.js', 'createTopics', { console })
@@ -613,7 +613,7 @@ t.test('a message of a topic reaches its subscribers in order, and no other proc
   )
 })
 
-t.test('the server of topics survives bad requests, and drops a client that does not read', async (t) => {
+t.test('the topics example survives bad requests, and disconnects a client that does not read', async (t) => {
   const [, , [one = '', other = '']] = await startTwo(t, 'topics.js')
   const post = async (body: string, topic = 'news'): Promise<number> =>
     (await fetch(other + topic, { method: 'POST', body })).status
@@ -634,7 +634,7 @@ t.test('the server of topics survives bad requests, and drops a client that does
   t.equal(await post('the server goes on'), 204)
 })
 
-t.test('the workers form a cluster, and one that dies is replaced', async (t) => {
+t.test('the workers example forms a cluster, and replaces a worker that dies', async (t) => {
   const port = await freePorts(2)
   const newcomer = await GuideRunner.create(t, { WEB_PORT: String(port), PORT: String(port + 1), WORKERS: '3' })
   await newcomer.bring('examples')
@@ -657,7 +657,7 @@ t.test('the workers form a cluster, and one that dies is replaced', async (t) =>
   t.equal(await workers.ended, 0, workers.output)
 })
 
-t.test('the thumbnail farm makes thumbnails, and reports files that are no pictures', async (t) => {
+t.test('the thumbnail farm creates thumbnails, and reports files that are not images', async (t) => {
   const newcomer = await GuideRunner.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const pictures = join(newcomer.folder, 'examples')
@@ -674,7 +674,7 @@ t.test('the thumbnail farm makes thumbnails, and reports files that are no pictu
   }
 })
 
-t.test('the workers of a thumbnail farm end with it', async (t) => {
+t.test('thumbnail workers exit when their farm is killed', async (t) => {
   const newcomer = await GuideRunner.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const farm = newcomer.start('exec node examples/thumbnails/farm.js')
@@ -683,14 +683,14 @@ t.test('the workers of a thumbnail farm end with it', async (t) => {
   t.equal(await farm.ended, null, 'no worker keeps the output open')
 })
 
-t.test('a worker of the farm ends if its farm is gone before it has started', async (t) => {
+t.test('a thumbnail worker exits if its farm exits before the worker has started', async (t) => {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const farm = `require('node:child_process').fork('examples/thumbnails/worker.js', { execArgv: [] }); process.exit()`
   t.equal(await newcomer.start(`node -e "${farm}"`).ended, 0, 'no worker keeps the output open')
 })
 
-t.test('a written PNG can be read with every filter and colour type', async (t) => {
+t.test('the PNG codec round-trips an image, and decodes every filter and colour type', async (t) => {
   const picture = { width: 3, height: 2, data: Buffer.from(Array.from({ length: 24 }, (_, i) => (i * 83) % 256)) }
   t.strictSame(decode(encode(picture)), picture)
   t.strictSame(shrink(picture, 10), picture, 'nothing is made larger')

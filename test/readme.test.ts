@@ -17,27 +17,27 @@ t.test('README.md has the commands for the demo and the tests', async (t) => {
   }
 })
 
-t.test('the first program of README.md follows those commands, and shows keys and events', async (t) => {
+t.test('the first example in README.md comes right after those commands, and uses keys and events', async (t) => {
   for (const method of ['set', 'know', 'say', 'hear']) t.match(readme.blocks[1]!.code, `.${method}(`)
 })
 
-t.test('README.md links to each script of simulation/examples', async (t) => {
+t.test('README.md links to every script in simulation/examples', async (t) => {
   for (const file of readdirSync(join(top, 'simulation/examples'))) {
     t.ok(readme.links.includes(`simulation/examples/${file}`), file)
   }
 })
 
-t.test('all links of README.md lead somewhere', async (t) => {
+t.test('README.md has no broken links', async (t) => {
   t.ok(readme.links.length >= 20)
   t.strictSame(brokenLinks('README.md'), [])
 })
 
-t.test('README.md and bench/RESULTS.md show the figures of bench/results.json', async (t) => {
+t.test('README.md and bench/RESULTS.md match bench/results.json', async (t) => {
   t.equal(updateReadmeFigures(readme.text, stored), readme.text)
   t.equal(renderResultsPage(stored), readPage('bench/RESULTS.md').text)
 })
 
-t.test('the published results have each row', async (t) => {
+t.test('the published results include every benchmark row', async (t) => {
   t.strictSame(
     rows.filter(({ id }) => stored[id] === undefined).map(({ id }) => id),
     [],

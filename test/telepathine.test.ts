@@ -17,7 +17,7 @@ async function pair(seed = 1, options: TelepathineOptions = {}) {
   return { world, a, b }
 }
 
-t.test('a port may be a string of digits, but no other string', async (t) => {
+t.test('accepts a port as a string of digits, and rejects other strings', async (t) => {
   const ports = ['0', '9000', '09000', '65535'].map((port) => new Telepathine(port).port)
   t.strictSame(ports, [0, 9_000, 9_000, 65_535])
   for (const port of ['', ' 9000', '9000\n', '65536', '-1', '+1', '1e3', '0x50', '80.0', ':9000', '９０', '/a.sock']) {
@@ -29,7 +29,7 @@ t.test('a port may be a string of digits, but no other string', async (t) => {
   await peer.stop()
 })
 
-t.test('the constructor refuses an invalid port, seed or option, and names it', async (t) => {
+t.test('the constructor rejects an invalid port, seed or option with a specific error', async (t) => {
   for (const port of [-1, 65_536, 1.5, NaN, null, undefined, ['9000'], 9000n]) {
     t.throws(() => new Telepathine(port as number), { code: 'ERR_PORT' }, String(port))
   }
@@ -43,7 +43,7 @@ t.test('the constructor refuses an invalid port, seed or option, and names it', 
   t.throws(() => new Telepathine(0, ['127.0.0.1:']), TelepathineError)
 })
 
-t.test('seeds may be one string, with commas between several', async (t) => {
+t.test('accepts seeds as a comma-separated string', async (t) => {
   const world = new World()
   const seedsOf = async (seeds: string | undefined): Promise<readonly string[]> => {
     const peer = world.peer(0, seeds).start()
@@ -60,7 +60,7 @@ t.test('seeds may be one string, with commas between several', async (t) => {
   }
 })
 
-t.test('a peer with the address localhost meets one with the seed :port, where localhost is ::1 first', async (t) => {
+t.test('a peer on localhost is reachable through the seed :port, even if localhost prefers ::1', async (t) => {
   withIPv6First(t)
   const a = await peerOn(t, 0, [], { address: 'localhost' }).start().ready()
   const b = await peerOn(t, 0, [`:${a.port}`])
@@ -69,7 +69,7 @@ t.test('a peer with the address localhost meets one with the seed :port, where l
   t.strictSame(b.livePeers(), [a.name])
 })
 
-t.test('a peer has a name before and after its start', async (t) => {
+t.test('a peer has a name both before and after it starts', async (t) => {
   const world = new World()
   t.match(world.peer(9_000), { name: '127.0.0.1:9000', peer_name: '127.0.0.1:9000', address: '127.0.0.1', port: 9_000 })
   t.equal(world.peer(9_000, [], { address: '::1' }).name, '[::1]:9000')
@@ -80,7 +80,7 @@ t.test('a peer has a name before and after its start', async (t) => {
   await world.stop()
 })
 
-t.test('start calls its callback, emits start, and resolves ready, in this order', async (t) => {
+t.test('start() calls its callback, emits start, and resolves ready(), in that order', async (t) => {
   const world = new World()
   const order: unknown[] = []
   const peer = world.peer(9_000)
@@ -102,7 +102,7 @@ t.test('start calls its callback, emits start, and resolves ready, in this order
   await world.stop()
 })
 
-t.test('a set key reaches other peers with all events, arguments, this and this.event', async (t) => {
+t.test('setting, expiring and deleting a key fire the right events and arguments on other peers', async (t) => {
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   const expiresAt = world.clock.wall() + 200
@@ -152,7 +152,7 @@ t.test('a set key reaches other peers with all events, arguments, this and this.
   await world.stop()
 })
 
-t.test('an event reaches all other peers once and in order, also those that join in time', async (t) => {
+t.test('an event reaches other peers once and in order, including those that join before it expires', async (t) => {
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   b.hear('news:*', function (data, from) {
@@ -241,7 +241,7 @@ t.test('names such as __proto__ and * are ordinary keys and events', async (t) =
   await world.stop()
 })
 
-t.test('handlers can be removed, also while they are called', async (t) => {
+t.test('handlers can be removed, even while they are running', async (t) => {
   const { world, a, b } = await pair()
   const calls: string[] = []
   const off = b.know('k', () => calls.push('known'))
@@ -266,7 +266,7 @@ t.test('handlers can be removed, also while they are called', async (t) => {
   await world.stop()
 })
 
-t.test('a handler that throws or rejects stops no other handler, and its error is emitted', async (t) => {
+t.test('a handler that throws or rejects does not affect other handlers, and its error is emitted', async (t) => {
   const { world, a, b } = await pair()
   const errors: string[] = []
   const calls: string[] = []
@@ -290,7 +290,7 @@ t.test('a handler that throws or rejects stops no other handler, and its error i
   await world.stop()
 })
 
-t.test('peers that come and go are reported and listed', async (t) => {
+t.test('emits events and updates the peer lists as peers join, leave, fail and are forgotten', async (t) => {
   const world = new World()
   const events: unknown[] = []
   const a = world.peer(9_000).start()
@@ -352,7 +352,7 @@ t.test('an unknown peer has no keys, and a peer does not list itself', async (t)
   await world.stop()
 })
 
-t.test('addPeer joins a new address, and neither itself nor a known peer', async (t) => {
+t.test('addPeer() connects to a new address, and returns false for itself or a known peer', async (t) => {
   const world = new World()
   const a = world.peer(9_000).start()
   const b = world.peer(9_001).start()
@@ -365,7 +365,7 @@ t.test('addPeer joins a new address, and neither itself nor a known peer', async
   await world.stop()
 })
 
-t.test('joined resolves when a peer holds the state of its cluster, and rejects when it stops', async (t) => {
+t.test('joined() resolves after the initial sync, and rejects if the peer stops', async (t) => {
   const { world, a } = await pair()
   for (let i = 0; i < 1_000; i++) a.set(`key ${i}`, 'x'.repeat(100))
   await world.run(1_000)
@@ -387,7 +387,7 @@ t.test('joined resolves when a peer holds the state of its cluster, and rejects 
   await world.stop()
 })
 
-t.test('joined waits for the first seed of a peer that was alone', async (t) => {
+t.test('joined() waits for a seed that is added later, and for 5 s if a seed is unreachable', async (t) => {
   const { world, a } = await pair()
   a.set('key', 1)
   const c = world.peer(9_100).start()
@@ -402,7 +402,7 @@ t.test('joined waits for the first seed of a peer that was alone', async (t) => 
   await world.stop()
 })
 
-t.test('newcomers hear events that still last, unless these were for present peers', async (t) => {
+t.test('joining peers receive unexpired events, unless they were sent with newcomers: false', async (t) => {
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   b.hear('**', (data) => heard.push(['b', data]))
@@ -425,7 +425,7 @@ t.test('newcomers hear events that still last, unless these were for present pee
   await world.stop()
 })
 
-t.test('a seed is tried until it answers', async (t) => {
+t.test('retries a seed until it responds', async (t) => {
   const world = new World()
   const a = world.peer(9_000, [':9000', ':9001']).start()
   await world.run(60_000)
@@ -435,7 +435,7 @@ t.test('a seed is tried until it answers', async (t) => {
   await world.stop()
 })
 
-t.test('invalid keys, values and times are refused with a code and change nothing', async (t) => {
+t.test('rejects invalid keys, values and times with an error code, and changes nothing', async (t) => {
   const { world, a, b } = await pair(1, { maxKeyBytes: 16, maxValueBytes: 100 })
   const refused: [() => unknown, string][] = [
     [() => a.set('', 1), 'ERR_KEY'],
@@ -472,7 +472,7 @@ t.test('invalid keys, values and times are refused with a code and change nothin
   await world.stop()
 })
 
-t.test('set and say return false above the send budget until drain, and throw at the limit', async (t) => {
+t.test('set() and say() return false under backpressure until drain, and throw at the hard limit', async (t) => {
   const { world, a, b } = await pair()
   let drains = 0
   let heard = 0
@@ -496,7 +496,7 @@ t.test('set and say return false above the send budget until drain, and throw at
   await world.stop()
 })
 
-t.test('after and every run between start and stop, with the peer as this', async (t) => {
+t.test('after() and every() run only while the peer is running, with the peer as this', async (t) => {
   const world = new World()
   const calls: string[] = []
   const peer = world
@@ -519,7 +519,7 @@ t.test('after and every run between start and stop, with the peer as this', asyn
   await world.stop()
 })
 
-t.test('watch and listen iterate until an abort or a stop', async (t) => {
+t.test('watch() and listen() iterate until they are aborted or the peer stops', async (t) => {
   const { world, a, b } = await pair()
   const controller = new AbortController()
   const watching = b.watch('k:*', { signal: controller.signal })
@@ -545,7 +545,7 @@ t.test('watch and listen iterate until an abort or a stop', async (t) => {
   await world.stop()
 })
 
-t.test('a peer starts again with its keys and handlers, each once', async (t) => {
+t.test('a restarted peer keeps its keys and handlers, without duplicating them', async (t) => {
   const { world, a, b } = await pair()
   const events: string[] = []
   const heard: unknown[] = []
@@ -577,7 +577,7 @@ t.test('a peer starts again with its keys and handlers, each once', async (t) =>
   await world.stop()
 })
 
-t.test('start and stop can overlap', async (t) => {
+t.test('start() and stop() calls can overlap', async (t) => {
   const world = new World()
   const peer = world.peer(9_000)
   const events: string[] = []
@@ -626,7 +626,7 @@ t.test('a handler can stop the peer, and its last events still reach the others'
   await world.stop()
 })
 
-t.test('keys and events from before the start are sent after it', async (t) => {
+t.test('keys and events from before start() are sent once the peer has started', async (t) => {
   const world = new World()
   const a = world.peer(9_000)
   a.set('early', 1)
@@ -646,7 +646,7 @@ t.test('keys and events from before the start are sent after it', async (t) => {
   await world.stop()
 })
 
-t.test('garbage from the network is reported and ignored', async (t) => {
+t.test('reports and ignores an invalid datagram', async (t) => {
   const { world, a, b } = await pair()
   const rejected: unknown[] = []
   b.on('peer:rejected', (rejection) => rejected.push(rejection))
@@ -659,7 +659,7 @@ t.test('garbage from the network is reported and ignored', async (t) => {
   await world.stop()
 })
 
-t.test('peers of different clusters never mix', async (t) => {
+t.test('peers with different cluster names never join each other', async (t) => {
   const world = new World()
   const a = world.peer(9_000, [], { cluster: 'red' }).start()
   const rejected: string[] = []
@@ -713,7 +713,7 @@ t.test('three peers on real sockets share keys and events, and leave', async (t)
   t.strictSame(stops, [[b.name, 'left']])
 })
 
-t.test('peers meet over IPv6', async (t) => {
+t.test('peers connect over IPv6', async (t) => {
   const a = peerOn(t, 0, [], { address: '::1' }).start()
   await a.ready()
   t.equal(a.name, `[::1]:${a.port}`)
@@ -721,7 +721,7 @@ t.test('peers meet over IPv6', async (t) => {
   await until(() => a.livePeers().includes(b.name) && b.livePeers().includes(a.name))
 })
 
-t.test('a port in use can be handled by error or ready(), and start works later', async (t) => {
+t.test('a port in use is reported through the error event or ready(), and start() can be retried', async (t) => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as { port: number }
@@ -743,7 +743,7 @@ t.test('a port in use can be handled by error or ready(), and start works later'
   t.equal(await byReady.start().ready(), byReady)
 })
 
-t.test('garbage on real ports is reported, and the peer continues', async (t) => {
+t.test('reports invalid UDP and TCP traffic on real sockets, and keeps running', async (t) => {
   const a = peerOn(t).start()
   await a.ready()
   const rejected: string[] = []
@@ -760,7 +760,7 @@ t.test('garbage on real ports is reported, and the peer continues', async (t) =>
   await until(() => a.livePeers().includes(b.name))
 })
 
-t.test('stop closes all sockets, so the ports are free at once', async (t) => {
+t.test('stop() closes all sockets, so the ports can be reused immediately', async (t) => {
   const a = peerOn(t).start()
   await a.ready()
   const { port } = a
@@ -798,7 +798,7 @@ t.test('await using stops the peer', async (t) => {
   t.throws(() => peer.set('k', 1), { code: 'ERR_STOPPED' })
 })
 
-t.test('a stream with an aborted signal ends at once, and invalid options are refused', async (t) => {
+t.test('watch() and listen() end immediately with an aborted signal, and reject invalid options', async (t) => {
   const peer = new Telepathine(0)
   for (const follow of ['listen', 'watch'] as const) {
     t.strictSame(await peer[follow]('x', { signal: AbortSignal.abort() }).next(), { done: true, value: undefined })

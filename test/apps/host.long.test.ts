@@ -26,7 +26,7 @@ const failed =
     return standing.state === 'failed' && error.test(standing.error ?? '')
   }
 
-t.test('starts and stops an app in the own folders of all peers', async (t) => {
+t.test("starts and stops an app from each peer's local apps directory", async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   const c = await hosted(t, {}, [a.peer.name])
@@ -50,7 +50,7 @@ t.test('starts and stops an app in the own folders of all peers', async (t) => {
   t.match(await ask(a.peer, '/apps/zoo/echo', { method: 'POST', json: 'hi' }), { status: 404 })
 })
 
-t.test('signed code reaches all peers, including later ones', async (t) => {
+t.test('distributes signed code to all peers, including those that join later', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1'), 'node_modules/x/index.js': '' })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -71,7 +71,7 @@ t.test('signed code reaches all peers, including later ones', async (t) => {
   t.match(await ask(b.peer, '/apps/zoo/echo', { method: 'POST', json: 0 }), { json: { tag: '2' } })
 })
 
-t.test('refuses and reports unsigned, changed and old code', async (t) => {
+t.test('rejects and reports untrusted, modified and outdated code', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -114,7 +114,7 @@ t.test('refuses and reports unsigned, changed and old code', async (t) => {
   t.equal(a.host.versions('zoo').length, 2)
 })
 
-t.test('all peers hear of a refused archive with links or outside paths', async (t) => {
+t.test('notifies other peers when it rejects an archive with links or unsafe paths', async (t) => {
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const b = await hosted(t, {}, [a.peer.name])
   await new Dispatcher(b.peer).waitFor('telepathine.apps', { count: 2 })
@@ -147,7 +147,7 @@ t.test('all peers hear of a refused archive with links or outside paths', async 
   t.equal(a.host.versions('zoo').length, 0)
 })
 
-t.test('an order cannot go back a version or name code of another app', async (t) => {
+t.test("doesn't run an older version, or code that was signed for another app", async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   await writeFiles(source, { 'echo.js': echo('1') })
@@ -160,7 +160,7 @@ t.test('an order cannot go back a version or name code of another app', async (t
   await settled([a], 'zoo/echo', a.host.run('zoo/echo', { hash }), ({ state }) => state === 'running')
 })
 
-t.test('ignores invalid orders of other peers', async (t) => {
+t.test('ignores an invalid desired state', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'secret.js': echo('secret') })
   const at = Date.now()
@@ -185,7 +185,7 @@ t.test('ignores invalid orders of other peers', async (t) => {
   t.equal((await ask(a.peer, '/')).text.includes('echo'), false)
 })
 
-t.test('an app runs on the chosen number of peers, and moves when one leaves', async (t) => {
+t.test('runs an app on the requested number of peers, and fails over when one leaves', async (t) => {
   const a = await hosted(t)
   const all = [a, await hosted(t, {}, [a.peer.name]), await hosted(t, {}, [a.peer.name])]
   for (const { folder } of all) await writeFiles(folder, { 'apps/zoo/echo.js': echo('own') })
@@ -206,7 +206,7 @@ t.test('an app runs on the chosen number of peers, and moves when one leaves', a
   t.pass()
 })
 
-t.test('the old version continues if the new one fails to start', async (t) => {
+t.test('keeps the old version running if the new one fails to start', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -239,7 +239,7 @@ t.test('a deployed app survives a restart, and two versions are kept', async (t)
   t.ok(existsSync(join(data, 'manifests/zoo/3.json')))
 })
 
-t.test('messages without a task become events', async (t) => {
+t.test('broadcasts messages sent outside a task as events', async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/clock.js': 'setInterval(() => process.send({ tick: 1 }), 5)' })
@@ -251,7 +251,7 @@ t.test('messages without a task become events', async (t) => {
 const answers = async (peer: Telepathine, app: string) => ask(peer, `/apps/${app}`, { method: 'POST', json: 0 })
 const version = (number: number) => (standing: Standing) => standing.state === 'running' && standing.version === number
 
-t.test('a version that fails on the first peer starts on no other', async (t) => {
+t.test("doesn't roll out a version that fails on the first peer", async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const all = [a]
@@ -298,7 +298,7 @@ const begins = ({ host }: Hosted, name: string): Promise<void> =>
     host.on('output', (_, line) => line === `begins ${name}` && resolve())
   })
 
-t.test('a stopping host accepts no new tasks and ends after the running ones', async (t) => {
+t.test('a host that is shutting down rejects new tasks and waits for running ones', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
   await settled([a], 'zoo/patient', a.host.run('zoo/patient'), ({ state }) => state === 'running')
@@ -317,7 +317,7 @@ t.test('a stopping host accepts no new tasks and ends after the running ones', a
   t.notOk(isAlive(json as number))
 })
 
-t.test('tasks end after the grace time, also if a later call shortens it', async (t) => {
+t.test('fails running tasks after the grace period, which a later stop() can shorten', async (t) => {
   for (const [options, ...graces] of [
     [{ grace: 1 }, undefined],
     [{}, 1],
@@ -337,7 +337,7 @@ t.test('tasks end after the grace time, also if a later call shortens it', async
   t.throws(() => new AppHost(peer, { grace: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test('a stopped app finishes its tasks, even if it is started again', async (t) => {
+t.test('a stopped app finishes its tasks, even if it is restarted in the meantime', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
   const run = (): Promise<void> =>
@@ -360,7 +360,7 @@ t.test('a stopped app finishes its tasks, even if it is started again', async (t
   await until(() => !isAlive(json as number))
 })
 
-t.test('orders survive a restart of all peers', async (t) => {
+t.test('the desired state survives a full cluster restart', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const folders = [await tempFolder(t), await tempFolder(t)] as const
@@ -387,7 +387,7 @@ t.test('orders survive a restart of all peers', async (t) => {
   t.equal(c.host.app('zoo/echo')?.want.run, false)
 })
 
-t.test('a later order wins, even if an older one arrives last', async (t) => {
+t.test('the newer desired state wins, even if the older one arrives last', async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own') })
@@ -403,7 +403,7 @@ t.test('a later order wins, even if an older one arrives last', async (t) => {
   t.match(a.host.app('zoo/echo'), { want: { order, run: true }, peers: { [a.peer.name]: { state: 'running' } } })
 })
 
-t.test('reports an app beyond maxApps, and starts it after another has stopped', async (t) => {
+t.test('fails an app that exceeds maxApps, and starts it once another app has stopped', async (t) => {
   const a = await hosted(t, { maxApps: 1 })
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'apps/zoo/other.js': echo('other') })
   await settled([a], 'zoo/echo', a.host.run('zoo/echo'), ({ state }) => state === 'running')
@@ -438,7 +438,7 @@ t.test('removes files that no version needs', async (t) => {
   t.equal((await readdir(join(a.folder, 'data/archives'))).length, 2)
 })
 
-t.test('publishes each change of state, and counts failures', async (t) => {
+t.test('publishes each state change and counts failures in the metrics', async (t) => {
   const a = await hosted(t)
   const told: string[] = []
   t.teardown(
@@ -460,7 +460,7 @@ t.test('publishes each change of state, and counts failures', async (t) => {
   t.notMatch((await ask(a.peer, '/metrics')).text, 'telepathine_apps')
 })
 
-t.test('calls wait for an app that listens late, but only while no other peer takes them', async (t) => {
+t.test("calls go to a ready peer, and wait if they target an app that isn't listening yet", async (t) => {
   const program = `let running = 0
     setInterval(() => {}, 1000)
     process.on('SIGUSR2', () => process.on('message', () => {

@@ -15,7 +15,7 @@ function tasksOf(idleMs = 0) {
   return { tasks, cancelled, given, add }
 }
 
-t.test('the first answer completes its task', async (t) => {
+t.test('the first response completes its task', async (t) => {
   const { tasks, given, add } = tasksOf()
   const [a, b] = [add(), add()]
   t.strictSame(given, [1, 2])
@@ -28,7 +28,7 @@ t.test('the first answer completes its task', async (t) => {
   t.strictSame(tasks.ids, [])
 })
 
-t.test('a stream receives all answers and the value of the end', async (t) => {
+t.test('a stream receives every chunk and resolves to the value passed to end()', async (t) => {
   const { tasks, add } = tasksOf()
   const chunks: unknown[] = []
   const task = add({ streams: true, emit: async (chunk) => void chunks.push(chunk) })
@@ -39,7 +39,7 @@ t.test('a stream receives all answers and the value of the end', async (t) => {
   t.strictSame(chunks, [0, 1, 2])
 })
 
-t.test('a pause ends a stream, but not a task without an answer', async (t) => {
+t.test('the idle timeout ends a stream only after its first chunk', async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const [spoke, silent] = [add({ streams: true }), add({ streams: true })]
   tasks.handleResponse(1, 'x')
@@ -68,7 +68,7 @@ t.test('a caller that aborts or reads too slowly cancels its task', async (t) =>
   t.equal(cancelled.length, 2)
 })
 
-t.test('waits until no task is left, up to the time limit', async (t) => {
+t.test('done() waits until all tasks finish or the timeout expires', async (t) => {
   const durationOf = virtualTime(t)
   const { tasks, add } = tasksOf()
   t.equal(await durationOf(() => tasks.done(100)), 0, 'there is none')
@@ -81,14 +81,14 @@ t.test('waits until no task is left, up to the time limit', async (t) => {
   t.strictSame(await Promise.all(added), ['a', 'b'])
 })
 
-t.test('a time limit beyond 25 days is kept', async (t) => {
+t.test('done() supports a timeout longer than 25 days', async (t) => {
   const durationOf = virtualTime(t)
   const { tasks, add } = tasksOf()
   void add()
   t.equal(await durationOf(() => tasks.done(2 ** 33)), 2 ** 33)
 })
 
-t.test('a stream fails at a refused answer, also if its end is read in the same turn', async (t) => {
+t.test('a stream fails if a chunk is rejected, even if it ends in the same tick', async (t) => {
   const { tasks, add } = tasksOf()
   const chunks: unknown[] = []
   const emit = async (chunk: unknown): Promise<void> => {
@@ -102,7 +102,7 @@ t.test('a stream fails at a refused answer, also if its end is read in the same 
   t.strictSame(chunks, [1])
 })
 
-t.test('an answer that waited while the peer was held up keeps its stream open', async (t) => {
+t.test("a stream doesn't time out if a message was waiting while the peer was stalled", async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const task = add({ streams: true })
   // The timer below simulates an incoming message, which is read after the idle timer has fired.

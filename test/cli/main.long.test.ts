@@ -8,7 +8,7 @@ async function telepathine(t: Test, ...args: string[]) {
   return { code: await script.ended, stdout: script.stdout, stderr: script.stderr }
 }
 
-t.test('without a command it prints usage that names every command', async (t) => {
+t.test('prints usage with the list of commands if no command is given', async (t) => {
   const { code, stdout, stderr } = await telepathine(t)
   t.match(stdout, /Usage: telepathine/)
   t.match(stdout, /^ {2}demo /m)
@@ -16,7 +16,7 @@ t.test('without a command it prints usage that names every command', async (t) =
   t.equal(code, 0)
 })
 
-t.test('help and version exit without an error', async (t) => {
+t.test('--help and --version exit with code 0', async (t) => {
   for (const args of [['--help'], ['demo', '--help']]) {
     const { code, stdout } = await telepathine(t, ...args)
     t.match(stdout, /Usage: telepathine/)
@@ -33,7 +33,7 @@ const inArguments = [
 ]
 
 for (const args of [['dmeo'], ['demo', '--stya'], ['demo', 'more'], ['--nonsense'], [''], ...inArguments]) {
-  t.test(`wrong arguments print one line on stderr and exit with code 2: ${JSON.stringify(args)}`, async (t) => {
+  t.test(`invalid arguments print one line on stderr and exit with code 2: ${JSON.stringify(args)}`, async (t) => {
     const { code, stdout, stderr } = await telepathine(t, ...args)
     t.equal(stdout, '')
     t.match(stderr, /^telepathine: [^\n]+\n$/)
@@ -41,7 +41,7 @@ for (const args of [['dmeo'], ['demo', '--stya'], ['demo', 'more'], ['--nonsense
   })
 }
 
-t.test('an error hides the password of a URL in the wrong place', async (t) => {
+t.test('errors redact the password of a URL that was passed in the wrong position', async (t) => {
   const url = `postgres://me:secret@127.0.0.1:1/${'d'.repeat(100)}`
   for (const [shown, ...args] of [
     ['postgres://…', 'sql', url],

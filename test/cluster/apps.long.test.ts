@@ -66,7 +66,7 @@ async function peerIn(t: Test, folder: string, port: number, ...seeds: number[])
   return new Command(t, folder, ['peer', `:${port}`, ...addresses, ...options])
 }
 
-t.test('three peers, an app from a fourth folder, and all that may happen to it', async (t) => {
+t.test('deploys, calls and stops an app on a cluster of three peers and a late joiner', async (t) => {
   const top_ = await tempFolder(t)
   const at = (folder: string) => join(top_, folder)
   const keys = deployKeys()
@@ -77,7 +77,7 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
   const port = await freePorts(4)
   const [one, two, three, late] = [port, port + 1, port + 2, port + 3]
 
-  await t.test('a peer that is pointed at one that is not there heals by itself', async (t) => {
+  await t.test('a peer whose seed is down connects automatically once the seed starts', async (t) => {
     const first = await peerIn(t, at('one'), one, two)
     await first.prints(/is up/)
     const page = await ask({ port: one }, '/')
@@ -145,7 +145,7 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
   t.strictSame(await Promise.all([...peers, newcomer].map((peer) => peer.ended)), [0, 0, 0, 0])
 })
 
-t.test('a killed worker loses its tasks, or others do them; none outlives its peer', async (t) => {
+t.test("a killed worker's tasks fail unless idempotent, and a worker exits when its peer is killed", async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, {
     'public.pem': deployKeys().publicKey,
@@ -182,7 +182,7 @@ t.test('a killed worker loses its tasks, or others do them; none outlives its pe
   t.pass('its worker ends when the peer is killed')
 })
 
-t.test('a large app: refusals come through, what is there is not sent again, and back', async (t) => {
+t.test('a large app can be deployed, updated and rolled back, and a bad signature is reported', async (t) => {
   const top_ = await tempFolder(t)
   const keys = deployKeys()
   const program = (tag: string) => `process.on('message', () => process.send('${tag}'))`
@@ -220,7 +220,7 @@ t.test('a large app: refusals come through, what is there is not sent again, and
   t.match({ code: await sent.ended, stdout: sent.stdout }, { code: 0, stdout: '1\n' }, 'more than is sent unasked')
 })
 
-t.test('a log can be followed through any peer', async (t) => {
+t.test('the tail app streams the lines of a growing log file over HTTP', async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, { 'public.pem': deployKeys().publicKey })
   await cp(join(top, 'simulation/apps/tail'), join(top_, 'one/apps/tail'), { recursive: true })

@@ -88,7 +88,7 @@ const entries = (): Entry[] => {
     .map((line) => JSON.parse(line) as Entry)
 }
 
-t.test(`every task is answered rightly or its loss is reported, with seed ${seed}`, async (t) => {
+t.test(`every task gets the correct response or is reported as lost (seed ${seed})`, async (t) => {
   const random = seededRandom(seed)
   const main = join(await presentPackage(t), 'dist/lib/cli/main.js')
   const keys = deployKeys()

@@ -39,22 +39,26 @@ async function allConverse(...peers: Telepathine[]): Promise<void> {
   await until(() => peers.every((reader) => peers.every(({ name }) => reader.getRemote(name, 'fresh') === value)))
 }
 
-t.test('peers that are older than their new certificates stay one cluster after each step', options, async (t) => {
-  const { old, trusting, switched, next } = rotation()
-  const a = await start(t, old, undefined, 30)
-  const b = await start(t, old, a, 2)
-  a.set('kept', 1)
-  for (const tls of [trusting, switched, next]) {
-    for (const peer of [a, b]) {
-      peer.rekey(tls)
-      await allConverse(a, b)
+t.test(
+  'peers older than their new certificates stay connected through each step of a CA rotation',
+  options,
+  async (t) => {
+    const { old, trusting, switched, next } = rotation()
+    const a = await start(t, old, undefined, 30)
+    const b = await start(t, old, a, 2)
+    a.set('kept', 1)
+    for (const tls of [trusting, switched, next]) {
+      for (const peer of [a, b]) {
+        peer.rekey(tls)
+        await allConverse(a, b)
+      }
     }
-  }
-  t.strictSame([b.livePeers(), b.getRemote(a.name, 'kept')], [[a.name], 1])
-})
+    t.strictSame([b.livePeers(), b.getRemote(a.name, 'kept')], [[a.name], 1])
+  },
+)
 
 for (const { version, commit } of besideReleases) {
-  t.test(`a peer of ${version} accepts an old peer with a new authority`, options, async (t) => {
+  t.test(`a ${version} peer accepts a long-running peer that has switched to a new CA`, options, async (t) => {
     const released = (await import(`${await releasedPackage(commit)}/dist/lib/index.js`)) as {
       Telepathine: typeof Telepathine
     }
@@ -67,7 +71,7 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
-t.test('a newcomer that trusts only the new authority joins peers that still trust both', options, async (t) => {
+t.test('a peer that trusts only the new CA can join peers that still trust both', options, async (t) => {
   const { trusting, switched, next } = rotation()
   const seed = await start(t, trusting, undefined, 30)
   seed.set('kept', 1)
@@ -78,7 +82,7 @@ t.test('a newcomer that trusts only the new authority joins peers that still tru
 })
 
 for (const fate of ['has left', 'is cut off', 'still reaches the seed'] as const) {
-  t.test(`a newcomer is complete without the log of an excluded peer that ${fate}`, options, async (t) => {
+  t.test(`a joining peer finishes its sync without the log of an untrusted peer that ${fate}`, options, async (t) => {
     const { trusting, switched, next } = rotation()
     const seed = await start(t, trusting)
     const excluded = await start(t, trusting, seed)
@@ -96,7 +100,7 @@ for (const fate of ['has left', 'is cut off', 'still reaches the seed'] as const
   })
 }
 
-t.test('a renewed or defective certificate begins no new incarnation', options, async (t) => {
+t.test('a renewed or invalid certificate does not start a new incarnation', options, async (t) => {
   const [first, second] = [authority('first'), authority('second')]
   const ca = first.cert + second.cert
   const tls = { ...certificate(first, [-50, 50]), ca }
@@ -111,7 +115,7 @@ t.test('a renewed or defective certificate begins no new incarnation', options, 
   t.equal(incarnations, 1, 'only the newcomer')
 })
 
-t.test('rekey warns of each certificate that peers refuse, and of no other', options, async (t) => {
+t.test('rekey() warns only about certificates that other peers would reject', options, async (t) => {
   const root = authority('root')
   const middle = authority('middle', undefined, root)
   const [plain, below] = [certificate(root), certificate(middle)]

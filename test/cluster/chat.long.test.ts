@@ -54,7 +54,7 @@ async function write(page: Page, text: string): Promise<void> {
   await page.press('input', 'Enter')
 }
 
-t.test('an ordinary chat in two processes has two separate rooms', async (t) => {
+t.test('without the adapter, two chat processes do not share messages', async (t) => {
   const [one, other] = await openChats(t, chat)
   await write(one, 'hello')
   await one.waitForSelector('li')
@@ -64,7 +64,7 @@ t.test('an ordinary chat in two processes has two separate rooms', async (t) => 
   t.strictSame(await other.locator('li').allTextContents(), ['is anyone here?'])
 })
 
-t.test('after five changed lines, browsers see the messages of both processes', async (t) => {
+t.test('changing five lines lets browsers see the messages from both processes', async (t) => {
   const lines = Object.entries(moved).flatMap(([before, after]) => {
     return after === '' ? [before] : after.split('\n').filter((line) => line !== before)
   })

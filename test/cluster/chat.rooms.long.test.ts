@@ -55,7 +55,7 @@ async function messagesOn(page: Page, count: number): Promise<string[]> {
 let running = await start()
 const history = ['guest: hello', 'guest: is anyone here?', 'guest: still here', 'guest: so am I']
 
-t.test('a room keeps its history while its host is killed', async (t) => {
+t.test('a room keeps its history when its host is killed', async (t) => {
   const pages = await Promise.all(ports.map((port) => enter(port)))
   for (const [i, text] of ['hello', 'is anyone here?'].entries()) {
     await write(pages[i]!, text)
@@ -73,7 +73,7 @@ t.test('a room keeps its history while its host is killed', async (t) => {
   for (const page of pages) await page.close()
 })
 
-t.test('markup in the names of rooms and users, and in messages, appears as text', async (t) => {
+t.test('HTML in room names, user names and messages is rendered as text', async (t) => {
   const markup = '<img src=x onerror=alert(1)>'
   const page = await enter(first, markup)
   await page.fill('#name', markup)
@@ -86,7 +86,7 @@ t.test('markup in the names of rooms and users, and in messages, appears as text
   await page.close()
 })
 
-t.test('a server refuses malformed messages, and stores a repeated one once', async (t) => {
+t.test('a server rejects malformed messages and stores a duplicate only once', async (t) => {
   const socket = io(`http://127.0.0.1:${first}`, { auth: { room: 'rules' } })
   t.teardown(() => socket.close())
   const heard: string[] = []
@@ -102,15 +102,12 @@ t.test('a server refuses malformed messages, and stores a repeated one once', as
   t.strictSame(heard, ['once', 'last'])
 })
 
-t.test(
-  'the history survives a restart of all servers, and an unfinished request does not hold up the stop',
-  async (t) => {
-    const unfinished = RawClient.ask(t, `http://127.0.0.1:${first}/`, 'GET /')
-    await unfinished.status()
-    unfinished.socket.write('GET / HTTP/1.1\r\n')
-    running.child.kill('SIGTERM')
-    t.equal(await running.ended, 0, running.output)
-    running = await start()
-    t.strictSame(await messagesOn(await enter(first), 4), history)
-  },
-)
+t.test('history survives a restart of all servers, and an incomplete request does not block shutdown', async (t) => {
+  const unfinished = RawClient.ask(t, `http://127.0.0.1:${first}/`, 'GET /')
+  await unfinished.status()
+  unfinished.socket.write('GET / HTTP/1.1\r\n')
+  running.child.kill('SIGTERM')
+  t.equal(await running.ended, 0, running.output)
+  running = await start()
+  t.strictSame(await messagesOn(await enter(first), 4), history)
+})

@@ -14,7 +14,7 @@ const text = logText(1 << 20)
 
 // The first release is the only one that rejects a hello with additional bytes.
 for (const release of new Set([firstRelease, ...besideReleases])) {
-  t.test(`peers compress between themselves, but not with ${release.version}`, async (t) => {
+  t.test(`current peers use compression with each other, but not with ${release.version}`, async (t) => {
     const entry = pathToFileURL(join(await releasedPackage(release.commit), 'dist/lib/index.js'))
     const earlier = (await import(entry.href)) as typeof present
     const peers: present.Telepathine[] = []

@@ -62,7 +62,7 @@ for (const [name, sourceOptions, joinerOptions] of [
   })
 }
 
-t.test("a map's listeners get no larger batches than without compression", async (t) => {
+t.test("compression does not increase the batch size that a map's listeners see", async (t) => {
   // After a stall, which a loaded machine can cause, a peer reads all waiting input without pausing.
   const recovery = stub(StallDetector.prototype, 'recovery').returns(undefined)
   t.teardown(() => recovery.restore())

@@ -52,7 +52,7 @@ function started(t: Test, ...seeds: string[]): Promise<Telepathine> {
   return tenant.run('starter', () => peer.start().joined())
 }
 
-t.test('listeners run outside the requests that started the peer or wrote first', async (t) => {
+t.test('listeners do not inherit the context of the request that started the peer or wrote first', async (t) => {
   const seen = new Sightings()
   const a = await started(t)
   for (const event of ['peer:new', 'peer:start', 'peer:stop', 'set', 'key:expired']) a.on(event, seen.of(event))
@@ -80,7 +80,7 @@ t.test('listeners run outside the requests that started the peer or wrote first'
 
 for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }]) {
   t.test(
-    `frames arrive outside the request that dialled, ${'network' in options ? 'with' : 'without'} a key`,
+    `frame handlers do not inherit the connecting request's context ${'network' in options ? 'with' : 'without'} a key`,
     async (t) => {
       const seen = new Sightings()
       const [a, b] = [new Telepathine(0, [], options), new Telepathine(0, [], options)]
@@ -99,35 +99,38 @@ for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }
 }
 
 for (const engine of ['memory', 'file']) {
-  t.test(`jobs, schedules, leaders and aborts run outside requests, and a lock in its own: ${engine}`, async (t) => {
-    const seen = new Sightings()
-    const url = engine === 'file' ? `file:${await folder(t)}` : 'memory:'
-    const queue = await tenant.run('opener', () => openQueue(url))
-    const work = new Dispatcher(await started(t), { queue })
-    let waiting = 0
-    const wait = (name: string, signal: AbortSignal) => (waiting++, seen.aborted(`abort of ${name}`, signal))
-    tenant.run('server', () => {
-      for (const name of ['job', 'scheduled']) work.serve(name, seen.of(name), { durable: true, concurrency: 1 })
-      work.serve('endless', (_, { signal }) => wait('job', signal), { durable: true })
-    })
-    const names = ['red', 'blue']
-    await Promise.all(names.map((name) => tenant.run(name, () => work.enqueue('job', 1))))
-    await tenant.run('planner', () => work.schedule('scheduled', 1_000))
-    const locked = names.map((name) => tenant.run(name, () => queue.lock('l', () => tenant.getStore())))
-    t.strictSame(await Promise.all(locked), names)
-    await seen.check(t)
-    tenant.run('candidate', () => work.lead('leader', ({ signal }) => (seen.of('leader')(), wait('leader', signal))))
-    const token = await work.enqueue('endless', 1)
-    const held = queue.lock('l', ({ signal }) => wait('lock', signal))
-    await until(() => waiting === 3)
-    await tenant.run('canceller', () => work.cancel(token))
-    await tenant.run('closer', () => queue.close())
-    await held
-    await seen.check(t)
-  })
+  t.test(
+    `${engine}: jobs, schedules, leaders and aborts inherit no context, but a lock keeps its caller's`,
+    async (t) => {
+      const seen = new Sightings()
+      const url = engine === 'file' ? `file:${await folder(t)}` : 'memory:'
+      const queue = await tenant.run('opener', () => openQueue(url))
+      const work = new Dispatcher(await started(t), { queue })
+      let waiting = 0
+      const wait = (name: string, signal: AbortSignal) => (waiting++, seen.aborted(`abort of ${name}`, signal))
+      tenant.run('server', () => {
+        for (const name of ['job', 'scheduled']) work.serve(name, seen.of(name), { durable: true, concurrency: 1 })
+        work.serve('endless', (_, { signal }) => wait('job', signal), { durable: true })
+      })
+      const names = ['red', 'blue']
+      await Promise.all(names.map((name) => tenant.run(name, () => work.enqueue('job', 1))))
+      await tenant.run('planner', () => work.schedule('scheduled', 1_000))
+      const locked = names.map((name) => tenant.run(name, () => queue.lock('l', () => tenant.getStore())))
+      t.strictSame(await Promise.all(locked), names)
+      await seen.check(t)
+      tenant.run('candidate', () => work.lead('leader', ({ signal }) => (seen.of('leader')(), wait('leader', signal))))
+      const token = await work.enqueue('endless', 1)
+      const held = queue.lock('l', ({ signal }) => wait('lock', signal))
+      await until(() => waiting === 3)
+      await tenant.run('canceller', () => work.cancel(token))
+      await tenant.run('closer', () => queue.close())
+      await held
+      await seen.check(t)
+    },
+  )
 }
 
-t.test('an entity runs outside its callers, and a store that one call enters reaches no other', async (t) => {
+t.test('an entity does not inherit context from its callers or from earlier calls', async (t) => {
   const seen = new Sightings()
   const [method, open] = [seen.of('method'), seen.of('open')]
   const cart = defineEntity('cart', {
@@ -144,7 +147,7 @@ t.test('an entity runs outside its callers, and a store that one call enters rea
   await seen.check(t)
 })
 
-t.test('shared timers and start callbacks run outside requests, and after() in its own', async (t) => {
+t.test("shared timers and start callbacks inherit no context, but peer.after() keeps its caller's", async (t) => {
   const seen = new Sightings()
   const peer = new Telepathine(0)
   t.teardown(() => peer.stop())
@@ -158,7 +161,7 @@ t.test('shared timers and start callbacks run outside requests, and after() in i
   await seen.check(t)
 })
 
-t.test('listeners of files run outside the request that began to share', async (t) => {
+t.test('file listeners do not inherit the context of the request that started sharing', async (t) => {
   const seen = new Sightings()
   const a = await started(t)
   const b = await started(t, a.name)
@@ -172,7 +175,7 @@ t.test('listeners of files run outside the request that began to share', async (
   for (const share of shares) await share.close()
 })
 
-t.test('listeners of netcluster run outside the requests that connected or sent', async (t) => {
+t.test('netcluster listeners do not inherit the context of the request that connected or sent', async (t) => {
   const seen = new Sightings()
   const server = await tenant.run('starter', () => serve(t, { A: {} }))
   const [red, blue] = await Promise.all(['red', 'blue'].map((name) => tenant.run(name, () => on(t, server, 'A'))))
@@ -185,7 +188,7 @@ t.test('listeners of netcluster run outside the requests that connected or sent'
   await seen.check(t)
 })
 
-t.test('listeners and acknowledgements of Socket.IO see no store of another request', async (t) => {
+t.test('Socket.IO listeners and acknowledgments do not inherit the context of a request', async (t) => {
   const seen = new Sightings()
   const [a, b] = (await tenant.run('starter', () => cluster(t, 2))) as [Member, Member]
   const asked = seen.of('serverSideEmit')
@@ -200,7 +203,7 @@ t.test('listeners and acknowledgements of Socket.IO see no store of another requ
   await seen.check(t)
 })
 
-t.test('listeners of apps run outside the requests that started the host or gave the order', async (t) => {
+t.test('app listeners do not inherit the context of the request that started the host or the app', async (t) => {
   const seen = new Sightings()
   const { host, folder } = await tenant.run('starter', () => hosted(t))
   await writeFiles(folder, { 'apps/zoo/loud.js': `console.log('here'); process.on('message', () => undefined)` })

@@ -102,7 +102,7 @@ long('a rolling deploy adds no shares at a round-trip time of 400 ms', async (t)
   t.equal(sharesOf(sim.peers[3]!), 5 * 4)
 })
 
-t.test('without the option, each process leaves a share', async (t) => {
+t.test('without counterHandoff, each replaced process leaves a share behind', async (t) => {
   const deployment = new Deployment(await start(4, 1, { counterHandoff: undefined }))
   await deployment.serve([...deployment.sim.peers])
   await deploys['a rolling deploy']![0](deployment)
@@ -110,7 +110,7 @@ t.test('without the option, each process leaves a share', async (t) => {
   t.equal(sharesOf(deployment.pods[0]!), 5 * 8)
 })
 
-t.test('a peer that is restarted in place reuses one ID for its increments before each join', async (t) => {
+t.test('a peer restarted in place reuses one writer ID for increments made before it rejoins', async (t) => {
   const sim = await start(2)
   const pod = sim.peers[1]!
   pod.counter('views').add()
@@ -145,7 +145,7 @@ t.test('an increment between start() and the end of the previous shutdown is cou
   t.strictSame([...sim.peers.map(totalOf), sharesOf(heir)], [111, 111, 2])
 })
 
-long("an heir on a low-bandwidth link doesn't continue shares whose latest values it lacks", async (t) => {
+long("a peer on a low-bandwidth link doesn't take over shares whose latest values it lacks", async (t) => {
   for (let seed = 1; seed <= 10; seed++) {
     const sim = await start(2, seed)
     const [heir, leaver] = sim.peers as [Telepathine, Telepathine]
@@ -175,7 +175,7 @@ t.test('a counter that was deleted while a pod was down stays deleted, even afte
   t.strictSame(sim.peers.map(totalOf), [2, 2])
 })
 
-t.test("clients that add and stop before they have joined don't make other counters grow", async (t) => {
+t.test("clients that increment and stop before joining don't add shares to other counters", async (t) => {
   const sim = await start(3)
   const viewAll = (pod: Telepathine) => names(10).map((name) => pod.counter(name).add())
   sim.peers.forEach(viewAll)
@@ -196,7 +196,7 @@ t.test("clients that add and stop before they have joined don't make other count
   t.equal(sharesOf(sim.peers[0]!), 3 * 10 + 6)
 })
 
-t.test('a deletion loses no later increment to an inherited share, even if its clock is ahead', async (t) => {
+t.test('an increment to an inherited share survives an earlier deletion by a peer with a fast clock', async (t) => {
   const sim = await start(2)
   sim.skewClock(0, 60_000)
   sim.peers[1]!.counter('views').add(3)
@@ -244,7 +244,7 @@ t.test('subtracting the value resets a busy counter without losing or repeating 
   t.strictSame([read, ...sim.peers.map(totalOf)], [deployment.added, 0, 0, 0, 0])
 })
 
-t.test('the option must be a boolean', async (t) => {
+t.test('counterHandoff must be a boolean', async (t) => {
   for (const counterHandoff of ['true', 'false', 1, 0, {}]) {
     const message = /option counterHandoff must be true or false, got /
     t.throws(() => new Telepathine(0, [], { counterHandoff } as never), { code: 'ERR_OPTION', message })

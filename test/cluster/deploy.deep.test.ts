@@ -3,4 +3,4 @@ import { fileMs } from '../fixtures/limits.js'
 import { deploy } from './fixtures/deploy.js'
 
 t.setTimeout(fileMs)
-t.test('three web processes are replaced 30 times with the times of the guide', (t) => deploy(t, 30, 5_000))
+t.test("three web processes go through 30 replacements using the guide's timings", (t) => deploy(t, 30, 5_000))

@@ -3,4 +3,4 @@ import { fileMs } from '../fixtures/limits.js'
 import { deploy } from './fixtures/deploy.js'
 
 t.setTimeout(fileMs)
-t.test('three web processes are replaced under load, and nothing is lost or reported', (t) => deploy(t, 3, 2_000))
+t.test('three web processes are replaced under load without losses or warnings', (t) => deploy(t, 3, 2_000))

@@ -23,10 +23,12 @@ async function survives(t: Test, engine: EngineName, seeds: number): Promise<voi
   }
 }
 
-t.test('embedded: each job has one outcome, though workers die and the disk is full', (t) => survives(t, 'file', 3))
+t.test('embedded: each job has exactly one outcome despite worker crashes and a full disk', (t) =>
+  survives(t, 'file', 3),
+)
 
 t.test(
-  'JetStream: each job has one outcome, though workers die and the server restarts',
+  'JetStream: each job has exactly one outcome despite worker crashes and server restarts',
   {
     skip: missing('nats-server') ?? false,
   },
@@ -34,7 +36,7 @@ t.test(
 )
 
 t.test(
-  'RabbitMQ: each job has one outcome, though workers die and the server restarts',
+  'RabbitMQ: each job has exactly one outcome despite worker crashes and server restarts',
   {
     skip: missing('rabbitmq-server') ?? false,
   },
@@ -80,7 +82,7 @@ const done = ['stored a A w1', 'begin a w1 w1.1', 'done a w1.1']
 const check = (audit: Audit): Promise<void> => audit.check()
 const drain = (audit: Audit): Promise<void> => audit.drain(() => true)
 
-t.test('a run without a fault is found to have none', async (t) => {
+t.test('the audit reports no violations for a correct run', async (t) => {
   t.strictSame(await found(t, {}, done, check), [])
   t.strictSame(await found(t, {}, done, drain), [])
   t.strictSame(await found(t, {}, done, (audit) => audit.useAgain(order, false)), [])
@@ -88,7 +90,7 @@ t.test('a run without a fault is found to have none', async (t) => {
   for (const why of ['threw a w1.1', 'left w1', 'down']) t.strictSame(await found(t, {}, again(why), drain), [], why)
 })
 
-t.test('the checks of a run find each kind of fault', async (t) => {
+t.test('the audit detects each kind of violation', async (t) => {
   const waiting = { name: 'chaos', waiting: 1, running: 0, delayed: 0 }
   const late = new CallError('ERR_TIMEOUT', 'no outcome')
   const faults: [string, Parameters<typeof found>[1], readonly string[], Parameters<typeof found>[3]][] = [
@@ -113,7 +115,7 @@ t.test('the checks of a run find each kind of fault', async (t) => {
   }
 })
 
-t.test('a worker that ends by itself is a fault, and one that was ended is not', async (t) => {
+t.test('an unexpected worker exit is a violation, but a deliberate kill is not', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-history-'))
   const history = new History(join(folder, 'log'), 1_000)
   history.write('left', 'w1')

@@ -62,10 +62,16 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
   await addAll(back)
 }
 
-t.test('states and kept entities go from 1.2.0 to the sources and back, without a queue', (t) => upgradeAndReturn(t))
+t.test('state and keepOpen entities survive an upgrade from 1.2.0 and a rollback, without a queue', (t) =>
+  upgradeAndReturn(t),
+)
 
-t.test('they do so on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
-  const server = await postgres()
-  t.teardown(() => server.remove())
-  await t.test('beside each other', (t) => upgradeAndReturn(t, server.url))
-})
+t.test(
+  'state and keepOpen entities survive an upgrade from 1.2.0 and a rollback, on PostgreSQL',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const server = await postgres()
+    t.teardown(() => server.remove())
+    await t.test('hosts of both versions work alongside each other', (t) => upgradeAndReturn(t, server.url))
+  },
+)

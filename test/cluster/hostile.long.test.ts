@@ -122,7 +122,7 @@ for (const [title, key] of [
   ['with a network key', network],
   ['without one', ''],
 ] as const) {
-  t.test(`a peer ${title} stands what strangers throw at it, and serves its own`, async (t) => {
+  t.test(`a peer ${title} withstands hostile traffic and keeps serving its cluster`, async (t) => {
     const options = key === '' ? {} : { network: key }
     const { script, health, port } = await victimOf(t, key)
     const bystander = await victimOf(t, key, health().name)

@@ -73,7 +73,7 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
   }
 }
 
-t.test('eight processes with IPv6 alone start at once, and are all replaced', async (t) => {
+t.test('eight IPv6-only processes start concurrently and survive a rolling deploy', async (t) => {
   const cluster = await deployment(t, 16, 6)
   if (cluster === undefined) return
   const old = [1, 2, 3, 4, 5, 6, 7, 8]
@@ -102,7 +102,7 @@ t.test('eight processes with IPv6 alone start at once, and are all replaced', as
   t.strictSame([...processes.values()].map(({ stderr }) => stderr).filter(Boolean), [], 'no process has complained')
 })
 
-t.test('processes with IPv4 alone wait until the name lists one of them', async (t) => {
+t.test('IPv4-only processes wait until the DNS name resolves to one of them', async (t) => {
   const cluster = await deployment(t, 2, 4)
   if (cluster === undefined) return
   const probe = join(folder, 'interfaces.mjs')

@@ -43,7 +43,7 @@ function roundsOf(worker: Script, from: number): Round[] {
   return worker.lines.slice(from).map((line) => JSON.parse(line) as Round)
 }
 
-t.test('a worker that can send but not receive is dropped once, and returns with its network', async (t) => {
+t.test('a worker that can send but not receive is dropped once, and rejoins when its network recovers', async (t) => {
   const hosts = behindFirewall(t, 4)
   if (hosts === undefined) return
   const start = (host: number): Script => hosts.run(host, keyedCaller, hosts.addressOf(host), nameOf(hosts, 1))
@@ -90,7 +90,7 @@ const smallLinks = [
 ] as const
 
 for (const { about, family, key, fragment } of smallLinks) {
-  t.test(`values and events pass an MTU of 1,280 without fragments, with ${about}`, async (t) => {
+  t.test(`values and events cross a link with an MTU of 1,280 without IP fragmentation, with ${about}`, async (t) => {
     const hosts = behindFirewall(t, 3, { family, mtu: 1_280 })
     if (hosts === undefined) return
     hosts.block(fragment)

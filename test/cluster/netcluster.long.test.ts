@@ -65,7 +65,7 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
   return ears
 }
 
-t.test('servers of two machines find each other by multicast, and forward messages by their rules', async (t) => {
+t.test('servers on two machines find each other by multicast and forward only the configured channels', async (t) => {
   const refusal = wire(t)
   if (refusal !== undefined) {
     t.pass('skipped', { skip: `no network namespaces here: ${refusal}` })

@@ -15,20 +15,20 @@ t.setTimeout(fileMs)
 t.jobs = 2
 const options = { skip: noPostgres ?? false }
 
-t.test('each job has one outcome, though workers die and the database restarts', options, async (t) => {
+t.test('each job has exactly one outcome despite worker crashes and database restarts', options, async (t) => {
   for await (const { stored, violations } of chaos('postgres', 1, 1)) {
     t.ok(stored > 0)
     t.strictSame(violations, [])
   }
 })
 
-t.test('one process at a time holds a lock, though the database restarts', options, async (t) => {
+t.test('only one process at a time holds a lock, despite database restarts', options, async (t) => {
   const result = await runRounds({ engine: 'postgres', rounds: 40, faults: ['restart'], longMs: 1_000 })
   t.strictSame(result.violations, [])
   t.match(result, { overlaps: 0, refused: 0 })
 })
 
-t.test('peers with only a URL and a key form one cluster for each queue', options, async (t) => {
+t.test('peers configured with only a database URL and a network key form one cluster per queue', options, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   const join = async (name: string) => {
@@ -63,7 +63,7 @@ async function rowsIn(url: string): Promise<number> {
   return Number(row?.rows)
 }
 
-t.test('the tables lose all rows of finished work once keep has passed', options, async (t) => {
+t.test('deletes all rows of finished work after the keep period', options, async (t) => {
   const server = await postgres()
   const queue = await openQueue(server.url, { keep: 1_000 })
   const peer = await new Telepathine(0).start().ready()

@@ -88,7 +88,7 @@ class Load {
 
 const needs = { ...without('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
 
-t.test('the service goes through deploys and a restart of its database', needs, async (t) => {
+t.test('the service survives rolling deploys and a database restart', needs, async (t) => {
   const database = await postgres()
   t.teardown(() => database.remove())
   const file = serviceFile(t, database.url)

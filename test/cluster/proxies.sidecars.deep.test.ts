@@ -18,7 +18,7 @@ const indexes = Array.from({ length: count }, (_, i) => i)
 
 const needs = process.platform === 'darwin' ? { skip: 'LEFT OUT: macOS has no 127.0.0.2' } : without('haproxy')
 
-await t.test('peers behind sidecars', needs, async (t) => {
+await t.test('peers behind sidecar proxies detect failures correctly', needs, async (t) => {
   const base = await freePorts(count * (count + 1))
   const nameOf = (i: number) => `127.0.0.1:${base + i}`
   const exitOf = (from: number, to: number) => `127.0.0.1:${base + count * (from + 1) + to}`
@@ -69,7 +69,7 @@ await t.test('peers behind sidecars', needs, async (t) => {
     return { outcome }
   }
 
-  await t.test('the restart of one sidecar makes no other peer drop a healthy one', async (t) => {
+  await t.test('restarting one sidecar does not make the other peers drop a healthy peer', async (t) => {
     const dropped: string[] = []
     const note = (name: string) => name !== nameOf(3) && dropped.push(name)
     for (const peer of peers.slice(0, 3)) peer.on('peer:stop', note)
@@ -89,7 +89,7 @@ await t.test('peers behind sidecars', needs, async (t) => {
     for (const peer of peers) peer.off('peer:stop', note)
   })
 
-  await t.test('a paused worker keeps its call', async (t) => {
+  await t.test('a call to a paused worker completes once the worker resumes', async (t) => {
     const { outcome } = await beginCall()
     worker.child.kill('SIGSTOP')
     await until(() => peers.every((peer) => !peer.livePeers().includes(nameOf(4))))
@@ -99,7 +99,7 @@ await t.test('peers behind sidecars', needs, async (t) => {
     await until(isWhole)
   })
 
-  await t.test('the call of a killed worker is lost before its timeout', async (t) => {
+  await t.test('a call to a killed worker fails with ERR_PEER_LOST before its timeout', async (t) => {
     const { outcome } = await beginCall()
     const killedAt = performance.now()
     worker.child.kill('SIGKILL')

@@ -27,7 +27,7 @@ async function apart(t: Test, options: TelepathineOptions) {
   return { a, b, toA, toB }
 }
 
-t.test('a relay between two peers with a key cannot read their messages', async (t) => {
+t.test('a relay cannot read the messages between peers that use a network key', async (t) => {
   const talk = async (options: TelepathineOptions): Promise<boolean> => {
     const { a, b, toA, toB } = await apart(t, options)
     a.set('marzipan', { recipe: 'secret almonds' })
@@ -66,7 +66,7 @@ t.test('replayed datagrams neither keep a dead peer alive nor restore its keys',
   t.strictSame(news, [])
 })
 
-t.test('a restarted peer ignores old datagrams, too', async (t) => {
+t.test('a restarted peer also rejects replayed datagrams', async (t) => {
   const { a, b, toA } = await apart(t, { network })
   b.set('key', 'value')
   await until(() => a.getRemote(b.name, 'key') === 'value')
@@ -84,7 +84,7 @@ t.test('a restarted peer ignores old datagrams, too', async (t) => {
   t.match(reasons, [/replayed, or clocks differ: 3\d s/])
 })
 
-t.test('peers with different clocks communicate over connections, and report the difference', async (t) => {
+t.test('peers with skewed clocks communicate over TCP and report the skew', async (t) => {
   const ahead = new SocketTransport({}, () => Date.now() + 3_600_000)
   const a = await peerOn(t, [], { network })
   const reasons: string[] = []
@@ -97,7 +97,7 @@ t.test('peers with different clocks communicate over connections, and report the
   t.match(reasons, [/clocks differ: 3600 s/])
 })
 
-t.test('replacing the key of a busy cluster loses no event', async (t) => {
+t.test('rotating the network key of a busy cluster loses no events', async (t) => {
   const young = 'a new key, as good as the old'
   const a = await peerOn(t, [], { network })
   const peers = [a, await peerOn(t, [a.name], { network }), await peerOn(t, [a.name], { network })]
@@ -141,7 +141,7 @@ t.test('replacing the key of a busy cluster loses no event', async (t) => {
   t.strictSame(left.allPeers(), [], 'the former key opens nothing any more')
 })
 
-t.test('a key cannot be replaced by certificates or vice versa, and errors reveal no key', async (t) => {
+t.test('rekey() cannot switch between keys and certificates, and its errors do not reveal keys', async (t) => {
   const open = new Telepathine(0)
   t.throws(() => open.rekey(network), { code: 'ERR_OPTION', message: /neither network nor tls/ })
   const closed = new Telepathine(0, [], { network })
@@ -153,7 +153,7 @@ t.test('a key cannot be replaced by certificates or vice versa, and errors revea
   t.throws(() => certified.rekey(certificatesOf('two')), { code: 'ERR_OPTION', message: /not for 127\.0\.0\.1/ })
 })
 
-t.test('only peers with certificates of the same authority find each other', async (t) => {
+t.test('only peers with certificates from the same CA can connect', async (t) => {
   const a = await peerOn(t, [], { tls: certificatesOf('one') })
   const b = await peerOn(t, [a.name], { tls: certificatesOf('two'), address: '127.0.0.2' })
   b.set('key', 'value')

@@ -47,7 +47,7 @@ t.test('the examples of the original README run unchanged, in three processes', 
   )
 })
 
-t.test('a job ends although a process is killed while it runs', async (t) => {
+t.test('a job finishes even if a process is killed while running it', async (t) => {
   const own = await listening(servent(t))
   const worker = own.createWorker('slow', (callback: WorkerCallback<string>) => callback(null, 'own'))
   const code = `import { Servent } from '${sourceOf('telepathine/servent')}'
@@ -71,7 +71,7 @@ t.test('a job ends although a process is killed while it runs', async (t) => {
   t.strictSame(own.peers, {})
 })
 
-t.test('a port in use is an error, and listen can be called again', async (t) => {
+t.test('listen() emits an error if the port is in use, and can be called again', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
   const { port } = taken.address() as AddressInfo
@@ -95,7 +95,7 @@ t.test('a port in use is an error, and listen can be called again', async (t) =>
   t.strictSame(told, ['listening', 'listening'])
 })
 
-t.test('a given peer can be started again after an error, and is not stopped by close', async (t) => {
+t.test('a supplied peer can be started again after an error, and close() does not stop it', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
   const { port } = taken.address() as AddressInfo
@@ -113,14 +113,14 @@ t.test('a given peer can be started again after an error, and is not stopped by 
   t.equal(peer.set('still', 'running'), true)
 })
 
-t.test('a port in use is a process warning if error has no listener', async (t) => {
+t.test('emits a process warning if the port is in use and there is no error listener', async (t) => {
   const first = await listening(servent(t))
   const warned = once(process, 'warning')
   servent(t).listen(first.address()!.port)
   t.match(await warned, [{ code: 'EADDRINUSE' }])
 })
 
-t.test('connect also listens, and accepts any host, including IPv6', async (t) => {
+t.test('connect() also starts listening, and accepts host names, IPv4 and IPv6 addresses', async (t) => {
   for (const host of ['127.0.0.1', 'localhost', '::1']) {
     const cluster = { cluster: `by ${host}` }
     const first = servent(t, cluster).listen(0, host)
@@ -150,7 +150,7 @@ t.test('a servent can connect before it listens, and its jobs wait until it has 
   t.strictSame(data, ['hello', 'hello'])
 })
 
-t.test('close can be called at any time, and resolves when everything is closed', async (t) => {
+t.test('close() can be called at any time, and resolves when everything is closed', async (t) => {
   const own = servent(t)
   const told: string[] = []
   own.on('close', () => told.push('close'))

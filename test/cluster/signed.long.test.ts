@@ -102,7 +102,7 @@ t.test('a new peer receives 100,000 signed keys from a peer that is not their ow
   t.equal(newcomer.rejections, 0, `nothing is rejected: ${reasons.join(', ')}`)
 })
 
-t.test('a peer that starts again signs all it holds, also what is written while it starts', async (t) => {
+t.test('a restarted peer signs all its data, including writes made during startup', async (t) => {
   const tls = certificatesOf('one')
   const owner = await peerOn(t, [], { tls })
   for (let i = 0; i < 5_000; i++) owner.set(`key:${i}`, i)
@@ -128,7 +128,7 @@ t.test('a peer that starts again signs all it holds, also what is written while 
   t.strictSame([newcomer.map('m').size, newcomer.rejections], [late + 1, 0])
 })
 
-t.test('the authority can be replaced step by step, and peers begin a new incarnation', async (t) => {
+t.test('the CA can be rotated step by step, which starts exactly one new incarnation', async (t) => {
   const [first, second] = [certificatesOf('one'), certificatesOf('stranger', 'elsewhere')]
   const both = { ca: `${first.ca}\n${second.ca}` }
   const a = await peerOn(t, [], { tls: { ...first, ...both } })

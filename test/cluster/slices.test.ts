@@ -41,7 +41,7 @@ function largestChange(t: Test, peer: Telepathine, read: () => number): () => nu
   return look
 }
 
-t.test('the keys of a restarted peer are hidden at once, and reported in slices before its new ones', async (t) => {
+t.test("a restarted peer's old keys are hidden immediately and reported in slices before its new keys", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 'old')
   await sim.run(1_000)
@@ -60,7 +60,7 @@ t.test('the keys of a restarted peer are hidden at once, and reported in slices 
   t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
 })
 
-t.test('a peer is reported as forgotten after all its keys', async (t) => {
+t.test("peer:forgotten is emitted only after all the peer's keys have been reported as deleted", async (t) => {
   const { sim, reader, writer } = await cluster(t, { forgetAfterMS: 5_000 })
   for (const key of keys) writer.set(key, 1, sim.now() + 7_000)
   await sim.run(500)
@@ -74,7 +74,7 @@ t.test('a peer is reported as forgotten after all its keys', async (t) => {
   t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
 })
 
-t.test('keys and entries that expire together are hidden at once, and reported in slices', async (t) => {
+t.test('keys and map entries that expire together are hidden immediately and reported in slices', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   const expiresAt = sim.now() + 5_000
   for (const key of keys) {
@@ -92,7 +92,7 @@ t.test('keys and entries that expire together are hidden at once, and reported i
   t.ok(largest() <= sliceSteps, `${largest()} notices in a turn`)
 })
 
-t.test('a peer leaves its sum out of digests until it has handled the entries that expire together', async (t) => {
+t.test('a peer omits its table checksum from digests until it has processed a mass expiry', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   writer.map('m').set('lasting', 1)
   for (const key of keys) writer.map('m').set(key, 1, sim.now() + 5_000)
@@ -125,7 +125,7 @@ t.test('a resync removes deleted keys in slices', async (t) => {
   t.ok(largest() <= 4 * sliceSteps, `${largest()} keys in a turn`)
 })
 
-t.test('deletions of a map are forgotten in slices', async (t) => {
+t.test("a map's tombstones are removed in slices", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.map('m', { deletionMS: 10_000 }).delete(key)
   await sim.run(5_000)
@@ -137,7 +137,7 @@ t.test('deletions of a map are forgotten in slices', async (t) => {
   t.ok(largest() > 0 && largest() <= allBytes / 10, `${largest()} of ${allBytes} bytes in a turn`)
 })
 
-t.test('a source sends a large map in slices, also while it leaves', async (t) => {
+t.test('a peer sends a large map in slices, even while shutting down', async (t) => {
   const { sim, reader, writer, third } = await cluster(t)
   await third.stop()
   sim.partition([0], [1])
@@ -152,7 +152,7 @@ t.test('a source sends a large map in slices, also while it leaves', async (t) =
   t.ok(largest() < 70_000, `${largest()} bytes in a turn`)
 })
 
-t.test('the presence of a restarted peer ends at once, and is reported in slices before its new one', async (t) => {
+t.test("a restarted peer's old presence is hidden immediately and reported in slices before new joins", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.presence('p').track(key)
   await sim.run(1_000)
@@ -171,7 +171,7 @@ t.test('the presence of a restarted peer ends at once, and is reported in slices
   t.ok(held.size >= 5, `${held.size} slices`)
 })
 
-t.test('tombstones beyond their budget are collected in slices', async (t) => {
+t.test('tombstones that exceed their budget are collected in slices', async (t) => {
   const { sim, reader, writer } = await cluster(t, { maxStateBytes: 65_536 })
   const collected = (): number => getPeerPort(reader).state.detail(writer.name)?.gcVersion ?? 0
   const largest = largestChange(t, reader, collected)
@@ -184,7 +184,7 @@ t.test('tombstones beyond their budget are collected in slices', async (t) => {
   t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in a turn`)
 })
 
-t.test('entries that have expired leave their room to new ones, also before their slice', async (t) => {
+t.test('expired entries stop counting toward size limits even before their slice is processed', async (t) => {
   const { sim, writer } = await cluster(t, { maxStateBytes: 65_536, maxSharedBytes: 65_536 })
   const fill = (prefix: string, expiresAt?: number): void => {
     for (const to of [writer, writer.map('m')]) for (const key of keys) to.set(prefix + key, 'x'.repeat(400), expiresAt)
@@ -215,7 +215,7 @@ function mostCalls(t: Test, peer: Telepathine, method: { readonly callCount: num
   return look
 }
 
-t.test('start() renumbers the own keys in slices, and is ready when it has all', async (t) => {
+t.test("start() renumbers the peer's own keys in slices, without losing keys or early events", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 'old')
   void writer.stop()
@@ -242,7 +242,7 @@ t.test('stop() frees the keys of other peers in slices', async (t) => {
   t.ok(cancel.callCount >= keys.length && most() <= 3 * sliceSteps, `${most()} of ${cancel.callCount} in a turn`)
 })
 
-t.test('an event that waits behind deleted keys at stop() is heard once after the next start()', async (t) => {
+t.test('an event queued behind key deletions at stop() is delivered once after the next start()', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   const many = Array.from({ length: 1_000 }, (_, i) => `key ${i}`)
   for (const key of many) writer.set(key, 1)
@@ -259,7 +259,7 @@ t.test('an event that waits behind deleted keys at stop() is heard once after th
   t.equal(heard, 1)
 })
 
-t.test('an expiry pauses at stop(), when handlers cannot write, and goes on after the next start()', async (t) => {
+t.test('expiry pauses at stop(), because listeners can no longer write, and resumes after start()', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   const map = writer.map('m')
   for (const to of [writer, map]) for (const key of keys) to.set(key, 1, sim.now() + 2_000)
@@ -278,7 +278,7 @@ t.test('an expiry pauses at stop(), when handlers cannot write, and goes on afte
   t.strictSame([reader.counter('expired').value, map.size, [...reader.map('m').keys()]], [100, 1, ['lasting']])
 })
 
-t.test('own keys whose slice a handler cuts short with stop() are reported after the next start()', async (t) => {
+t.test('if a listener calls stop() mid-slice, the remaining expired keys are reported after start()', async (t) => {
   const { sim, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 1, sim.now() + 2_000)
   const expired: string[] = []

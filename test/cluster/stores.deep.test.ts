@@ -131,13 +131,17 @@ async function kills(t: Test, url: string, servers: WebServer[], database?: Post
 
 async function onTwoProcesses(t: Test, url: string, database?: PostgresServer): Promise<void> {
   const servers = [await WebServer.start(t, url), await WebServer.start(t, url)]
-  await t.test('lose no login, undo no logout, give a token once and limit exactly', (t) => webRounds(t, servers))
-  await t.test('have linearizable histories under kills', (t) => kills(t, url, servers, database))
+  await t.test('sessions, one-time tokens and rate limits are consistent across two processes', (t) =>
+    webRounds(t, servers),
+  )
+  await t.test('operations remain linearizable when processes are killed', (t) => kills(t, url, servers, database))
 }
 
-t.test('stores in a folder', async (t) => onTwoProcesses(t, `file://${await folder(t)}`))
+t.test('stores in a file queue are consistent across processes', async (t) =>
+  onTwoProcesses(t, `file://${await folder(t)}`),
+)
 
-t.test('stores on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
+t.test('stores on PostgreSQL are consistent across processes', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   await onTwoProcesses(t, server.url, server)

@@ -6,7 +6,7 @@ import { upgradeAndGoBack } from './fixtures/upgrade.js'
 t.setTimeout(fileMs)
 
 for (const release of besideReleases) {
-  t.test(`three peers of ${release.version} are upgraded under load, one by one, and go back`, async (t) => {
+  t.test(`three ${release.version} peers survive a rolling upgrade and a rollback under load`, async (t) => {
     await upgradeAndGoBack(t, release, { size: 3, victims: [2], tickMs: 100 })
   })
 }

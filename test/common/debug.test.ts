@@ -12,7 +12,7 @@ function sample(t: Test): () => number {
   return () => (log('text'), lines().length)
 }
 
-t.test('DEBUG selects logs by name, also when it changes', async (t) => {
+t.test('DEBUG enables loggers by name, even if it changes at runtime', async (t) => {
   const written = sample(t)
   for (const [patterns, count] of Object.entries({ 'sample:*': 1, '': 0, 'a,sample:peer': 1, '*,-*:peer': 0 })) {
     process.env['DEBUG'] = patterns
@@ -20,7 +20,7 @@ t.test('DEBUG selects logs by name, also when it changes', async (t) => {
   }
 })
 
-t.test('enable() and disable() of the package debug switch a log that exists', async (t) => {
+t.test("the debug package's enable() and disable() affect existing loggers", async (t) => {
   const written = sample(t)
   t.equal(written(), 0)
   debug.enable('sample:*')

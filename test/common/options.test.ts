@@ -13,12 +13,12 @@ interface Sample {
 const names = ['drainMS', 'latencyMs', 'signal'] as const
 const strict = new OptionReader<Sample>(names)
 
-t.test('the reader returns the same object if all names are right', async (t) => {
+t.test('OptionReader returns the same object if all option names are valid', async (t) => {
   const options = { drainMS: 1, signal: 'a' }
   t.equal(strict.read(options), options)
 })
 
-t.test('the reader takes Ms and MS alike, and leaves the given object as it is', async (t) => {
+t.test('OptionReader accepts both Ms and MS suffixes without mutating its input', async (t) => {
   const options = Object.freeze({ drainMs: 1, latencyMS: [2], signal: 'a' })
   t.strictSame(strict.read(options), { drainMS: 1, latencyMs: [2], signal: 'a' })
   t.strictSame(strict.read({ drainMs: 1, drainMS: 1, latencyMs: [2], latencyMS: [2] }), { drainMS: 1, latencyMs: [2] })
@@ -30,12 +30,12 @@ t.test('the reader takes Ms and MS alike, and leaves the given object as it is',
   })
 })
 
-t.test('the reader keeps inherited options, and ignores other inherited names', async (t) => {
+t.test('OptionReader keeps inherited options and ignores other inherited properties', async (t) => {
   const options = Object.assign(Object.create({ signal: 'a', other: 1 }), { drainMs: 1 })
   t.strictSame(strict.read(options), { signal: 'a', drainMS: 1 })
 })
 
-t.test('the reader refuses an unknown name, and suggests the nearest', async (t) => {
+t.test('OptionReader rejects an unknown option and suggests the closest known one', async (t) => {
   t.throws(() => strict.read({ drain: 1 }), {
     code: 'ERR_OPTION',
     message: 'unknown option drain: the nearest known is drainMS',
@@ -44,7 +44,7 @@ t.test('the reader refuses an unknown name, and suggests the nearest', async (t)
   t.throws(() => strict.read(5), { code: 'ERR_OPTION', message: 'options must be an object, got 5' })
 })
 
-t.test('the reader lists the known names if none resembles the unknown one', async (t) => {
+t.test('OptionReader lists the known options if none resembles the unknown one', async (t) => {
   for (const name of ['jobId', 'removeOnComplete']) {
     t.throws(() => strict.read({ [name]: 1 }), {
       message: `unknown option ${name}: known are drainMS, latencyMs, signal`,
@@ -53,7 +53,7 @@ t.test('the reader lists the known names if none resembles the unknown one', asy
   t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal$/ })
 })
 
-t.test('a tolerant reader warns once for each name and place', async (t) => {
+t.test('a lenient OptionReader warns once per unknown option and method', async (t) => {
   const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
   const warnings = await warningsOf(() => {
     for (const reader of [...readers, ...readers]) {
@@ -69,7 +69,7 @@ t.test('a tolerant reader warns once for each name and place', async (t) => {
   )
 })
 
-t.test('a peer takes Ms and MS alike in all its options', async (t) => {
+t.test('a peer accepts both Ms and MS suffixes in its options', async (t) => {
   const { gossip } = checkOptions({ gossipIntervalMs: 77, phi: { minDeviationMs: 33 } } as object)
   t.match(gossip, { gossipIntervalMs: 77, minDeviationMs: 33 })
   t.equal(checkSayOptions({ durationMs: 5 } as object).durationMS, 5)
@@ -84,7 +84,7 @@ t.test('a peer takes Ms and MS alike in all its options', async (t) => {
   t.ok(world.now - began >= 200, 'stop() drains')
 })
 
-t.test('stop takes a finite timeoutMS, and the name of a signal', async (t) => {
+t.test('stop() requires a finite timeoutMS, and accepts a signal name instead of options', async (t) => {
   t.strictSame(checkStopOptions(undefined), {
     drainMS: 0,
     grace: undefined,
@@ -98,7 +98,7 @@ t.test('stop takes a finite timeoutMS, and the name of a signal', async (t) => {
   t.strictSame(await warningsOf(() => checkStopOptions('SIGTERM' as never)), [])
 })
 
-t.test('calls that ignored unknown options warn of them', async (t) => {
+t.test('watch(), listen(), map.watch() and stop() warn about unknown options', async (t) => {
   const peer = new World().peer()
   const calls: Record<string, (options: object) => unknown> = {
     'watch()': (options) => peer.watch('k', options),
@@ -115,7 +115,7 @@ t.test('calls that ignored unknown options warn of them', async (t) => {
   }
 })
 
-t.test('a list of texts names the item that is none', async (t) => {
+t.test('the error for a list of strings identifies the item that is not a string', async (t) => {
   const message = 'after[1] must be a string, got null'
   t.throws(() => checkStringArray('after', ['a', null]), { code: 'ERR_OPTION', message })
 })

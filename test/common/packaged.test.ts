@@ -1,7 +1,7 @@
 import t from 'tap'
 import { resolveProgramURL } from '../../lib/common/packaged.js'
 
-t.test('a program of the package is found, and its absence from a bundle is explained', (t) => {
+t.test("resolves the package's helper programs, and explains why one is missing from a bundle", (t) => {
   const sources = new URL('../../lib/', import.meta.url)
   t.equal(resolveProgramURL('queue/thread/main.js').href, new URL('queue/thread/main.ts', sources).href)
   t.equal(resolveProgramURL('apps/shim.cjs').href, new URL('apps/shim.cjs', sources).href)

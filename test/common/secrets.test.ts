@@ -20,7 +20,7 @@ import { simulatedSubjects } from './fixtures/simulated-subjects.js'
 const hash = createHash('sha256').digest('hex')
 const key = 'q7Zr0-Xk2LmP9vTbYc4HwN8sJdE1uGaF_o5RiKx3BzA'
 
-t.test('a secret is hidden wherever it is in a message, and redacting twice changes nothing', async () => {
+t.test('a secret is redacted anywhere in a message, and redaction is idempotent', async () => {
   const wrappers = [
     (text: string) => `got ${text}, which is invalid`,
     (text: string) => `got ${describeValue(`${'x'.repeat(80)} ${text}`)}`,
@@ -37,7 +37,7 @@ t.test('a secret is hidden wherever it is in a message, and redacting twice chan
   )
 })
 
-t.test('the text around a secret remains', async (t) => {
+t.test('the text around a secret is preserved', async (t) => {
   const cases = {
     [`directory /srv/${key}/apps`]: 'directory /srv/…/apps',
     [`got "${key.replace('-', '/').replace('_', '+')}="`]: 'got "…"',
@@ -54,7 +54,7 @@ t.test('the text around a secret remains', async (t) => {
   t.equal(describeValue('postgres://me:two words@db/jobs'), '"postgres://…@db/jobs"')
 })
 
-t.test('a login in an address is hidden, even without a scheme or with a comma', async (t) => {
+t.test('credentials in an address are redacted, even without a scheme or with a comma', async (t) => {
   t.equal(describeValue('me:hunter2@db:5432/jobs'), '"…@db:5432/jobs"')
   for (const seeds of [
     'amqp://me:hunter,2@broker',
@@ -67,13 +67,13 @@ t.test('a login in an address is hidden, even without a scheme or with a comma',
   t.strictSame(splitSeeds('[fe80::1%veth@if2]:1,a:1'), ['[fe80::1%veth@if2]:1', 'a:1'])
 })
 
-t.test('a wait that times out hides a secret that was passed as the service name', async (t) => {
+t.test('a waitFor() timeout error redacts a secret that was passed as the service name', async (t) => {
   const crew = await Crew.of(1)
   const waited = t.rejects(crew.work(0).waitFor(key, { timeout: 50 }), { code: 'ERR_TIMEOUT', message: /of "…" took/ })
   await Promise.all([waited, crew.sim.run(100)])
 })
 
-t.test('ordinary values are shown', async (t) => {
+t.test('ordinary values are not redacted', async (t) => {
   const ordinary = [
     '/home/me/Projects/AcmeShop/node_modules/@acme/order-service/dist/workers/InvoiceWorker.js',
     'file:///home/me/node_modules/@acme/shop/index.js:10:5',
@@ -94,7 +94,7 @@ t.test('ordinary values are shown', async (t) => {
   for (const text of ordinary) t.equal(describeValue(text), JSON.stringify(text))
 })
 
-t.test('a rejected hex value is shortened like a Git hash, but hashes in messages remain', async (t) => {
+t.test('an invalid hex value is abbreviated like a Git hash, but hashes in messages are kept', async (t) => {
   t.equal(describeValue(hash), '"e3b0c44…"')
   t.equal(describeValue(`'${hash.slice(0, 32)}'\n`), `"'e3b0c44…'\\n"`)
   t.equal(redact(`version ${hash} is missing`), `version ${hash} is missing`)
@@ -107,7 +107,7 @@ t.test('redacting takes linear time', async (t) => {
   }
 })
 
-t.test('where an object or a boolean is expected, an error gives only the length of a longer string', async (t) => {
+t.test('a longer string passed instead of an object or boolean is reported only by its length', async (t) => {
   t.throws(() => checkFlag('private', 'open sesame'), { message: /true or false, got a string of 11 characters$/ })
   t.throws(() => checkFlag('private', 'yes'), { message: /got "yes"$/ })
   t.throws(() => new OptionReader([]).read('open sesame'), { message: /an object, got a string of 11 characters$/ })
@@ -120,7 +120,7 @@ t.test('a system error is printed without the secret, but keeps its code and pat
   t.match(error, { code: 'ENOENT', message: /open '…'$/ })
 })
 
-t.test("an application's errors stay unchanged", async (t) => {
+t.test('application errors are not redacted', async (t) => {
   const cause = new Error(`no session ${key}`)
   t.equal(new CallError('ERR_HANDLER', cause.message, { cause }).message, `no session ${key}`)
   t.equal(new TelepathineError('ERR_ABORTED', 'aborted', { cause }).cause, cause)

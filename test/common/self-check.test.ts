@@ -3,7 +3,7 @@ import { enableSelfCheckFromEnv } from '../../lib/common/self-check.js'
 import { checks } from '../../lib/common/pure/checks.js'
 import { tune } from '../fixtures/checks.js'
 
-t.test('only the value 1 of TELEPATHINE_CHECKS turns the self-check mode on', async (t) => {
+t.test('only TELEPATHINE_CHECKS=1 enables self-check mode', async (t) => {
   tune(t, false)
   for (const env of [{}, { TELEPATHINE_CHECKS: '0' }]) enableSelfCheckFromEnv(env)
   t.equal(checks.isOn, false)

@@ -15,7 +15,7 @@ function numbers(messages: readonly Uint8Array[]): unknown[] {
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-t.test('messages are sent in order, within the batch and the window', async (t) => {
+t.test('messages are sent in order, within the batch and window size limits', async (t) => {
   const buffer = filled(10, 10, 10, 10)
   t.strictSame(numbers(buffer.nextBatch(25, 35)), [1, 2])
   t.strictSame(numbers(buffer.nextBatch(25, 35)), [3])
@@ -33,7 +33,7 @@ t.test('a message larger than the batch or the window is sent alone', async (t) 
   t.strictSame(numbers(buffer.nextBatch(5)), [2])
 })
 
-t.test('later changes to an added message have no effect', async (t) => {
+t.test('mutating a message after add() does not affect the buffered copy', async (t) => {
   const buffer = filled()
   const message = Uint8Array.of(1)
   buffer.add(message)
@@ -41,7 +41,7 @@ t.test('later changes to an added message have no effect', async (t) => {
   t.strictSame(numbers(buffer.takeAll()), [1])
 })
 
-t.test('messages beyond the limit are refused as a whole, with their overhead', async (t) => {
+t.test('a group of messages is rejected as a whole if it exceeds the limit, including overhead', async (t) => {
   const buffer = new SendBuffer({ maxBytes: 100, overheadBytes: 10 })
   const message = new Uint8Array(40)
   t.ok(buffer.add(message))
@@ -51,7 +51,7 @@ t.test('messages beyond the limit are refused as a whole, with their overhead', 
   t.match(buffer, { size: 2, bytes: 100 })
 })
 
-t.test('unacknowledged messages are returned once', async (t) => {
+t.test('takeSent() returns unacknowledged messages only once', async (t) => {
   const buffer = filled(10, 10, 10, 10)
   buffer.nextBatch(30)
   buffer.acknowledge(1)
@@ -61,14 +61,14 @@ t.test('unacknowledged messages are returned once', async (t) => {
   t.match(buffer, { isEmpty: true, bytes: 0 })
 })
 
-t.test('surplus acknowledgements remove no message that was not sent', async (t) => {
+t.test('extra acknowledgments do not remove unsent messages', async (t) => {
   const buffer = filled(10, 10, 10)
   buffer.nextBatch(10)
   buffer.acknowledge(3)
   t.strictSame(numbers(buffer.takeAll()), [2, 3])
 })
 
-t.test('a rewind sends messages again, except those that are acknowledged meanwhile', async (t) => {
+t.test('rewind() resends messages, except those acknowledged in the meantime', async (t) => {
   const buffer = filled(10, 10, 10, 10)
   buffer.nextBatch(30)
   buffer.rewind()
@@ -80,7 +80,7 @@ t.test('a rewind sends messages again, except those that are acknowledged meanwh
   t.match(buffer, { isEmpty: true, end: 5 })
 })
 
-t.test('a wait ends when the earlier messages are gone, at its time limit, or on request', async (t) => {
+t.test('flushed() resolves when earlier messages are acknowledged, on timeout, or on endWaits()', async (t) => {
   const buffer = filled(10, 10)
   const ended: string[] = []
   void buffer.flushed(systemClock, 60_000).then(() => ended.push('two'))

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { errorCodeOf, errorMessage, errorReason, toError } from '../../lib/common/thrown.js'
 
-t.test('any thrown value has a message, and becomes an error', async (t) => {
+t.test('any thrown value can be converted to a message and to an Error', async (t) => {
   const error = Object.assign(new Error('full'), { code: 'ENOSPC' })
   const values = [error, 'text', null, Object.create(null)]
   t.strictSame(values.map(errorMessage), ['full', 'text', 'null', 'a value with no string representation'])
@@ -10,7 +10,7 @@ t.test('any thrown value has a message, and becomes an error', async (t) => {
   t.match(toError(7), { message: '7', cause: 7 })
 })
 
-t.test('an error without a message has a reason', async (t) => {
+t.test('an error without a message is described by its nested errors, cause, code or name', async (t) => {
   const both = new AggregateError([new Error('a'), Object.assign(new Error(), { code: 'EPIPE' })])
   const circle = new RangeError()
   circle.cause = circle

@@ -27,7 +27,7 @@ async function warnings(run: () => unknown): Promise<Error[]> {
   return seen
 }
 
-t.test('an error without a listener becomes a warning with its stack, once for each origin', async (t) => {
+t.test('an error without a listener becomes a warning with its stack, once per origin', async (t) => {
   const fail = (): Error => new TypeError('no customer')
   const seen = await warnings(() => {
     for (let i = 0; i < 3; i++) warnUnhandledError(fail())
@@ -43,7 +43,7 @@ t.test('an error without a listener becomes a warning with its stack, once for e
   t.match((seen[0] as { detail?: string }).detail, /at fail .*warnings\.test/)
 })
 
-t.test('an error of a handler becomes a warning unless error has a listener', async (t) => {
+t.test("a handler's error becomes a warning unless there is an error listener", async (t) => {
   const peer = new Telepathine(0)
   const order: { customer?: { name: string } } = {}
   const greet = (): void => void order.customer!.name.length
@@ -67,7 +67,7 @@ const lostJob: Report = {
 }
 const sumOf = (lines: string[]): number => lines.reduce((sum, line) => sum + Number(/(\d+)\)$/.exec(line)?.[1]), 0)
 
-t.test('the lines of losses have a bounded rate, and their counts add up by the end of the stop', async (t) => {
+t.test('log messages about losses are rate-limited, and their counts add up by the end of shutdown', async (t) => {
   const lines: string[] = []
   const sim = new Simulation({ peers: 1, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
   await sim.run(100)
@@ -87,7 +87,7 @@ t.test('the lines of losses have a bounded rate, and their counts add up by the 
   t.strictSame([...problems.losses.values()], [{ what: 'jobs', code: 'ERR_STOPPED', count: 3_000 }])
 })
 
-t.test('a warning without a peer reaches the logger once, also from before the start', async (t) => {
+t.test('a process-wide warning reaches the logger once, even if it was issued before start()', async (t) => {
   const lines: string[] = []
   const peer = new Telepathine(0, [], { logger: { warn: (line) => lines.push(line), info() {} } })
   t.teardown(resetWarnings)
@@ -101,7 +101,7 @@ t.test('a warning without a peer reaches the logger once, also from before the s
   t.equal(getPeerPort(peer).problems.warnings.get('ERR_OPTION'), 4)
 })
 
-long('a process that ends while ready() waits for start() prints a warning', async (t) => {
+long('a process warns if it exits while ready() is waiting for start()', async (t) => {
   const source = `
     import { Telepathine } from ${JSON.stringify(new URL('../../lib/index.ts', import.meta.url).href)}
     void new Telepathine(4711).ready()
@@ -122,7 +122,7 @@ long('a process that ends while ready() waits for start() prints a warning', asy
   t.equal(stderr.match(/is waiting for start/g)?.length, 1)
 })
 
-long('a process that ends in another wait for start() prints a warning, unless the wait is over', async (t) => {
+long('a process warns if it exits while joined(), waitFor() or a stream is waiting for start()', async (t) => {
   const source = `
     import { Telepathine } from ${JSON.stringify(new URL('../../lib/index.ts', import.meta.url).href)}
     import { Dispatcher } from ${JSON.stringify(new URL('../../lib/work/index.ts', import.meta.url).href)}
@@ -142,7 +142,7 @@ long('a process that ends in another wait for start() prints a warning, unless t
   ])
 })
 
-t.test('a process warning escapes the control characters of an error', async (t) => {
+t.test('a process warning escapes control characters in an error message', async (t) => {
   resetWarnings()
   const seen = await warnings(() => {
     reportToAll({

@@ -21,7 +21,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
   }
 
   const noDatagrams = datagramOverheadBytes === undefined && 'no datagrams'
-  await t.test('a datagram arrives whole, with its parts joined', { skip: noDatagrams }, async (t) => {
+  await t.test('a datagram arrives intact, with its parts concatenated', { skip: noDatagrams }, async (t) => {
     const bytes = 13 + (datagramOverheadBytes ?? 0)
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     a.transport.sendDatagram(b.name, [Buffer.from('one '), Buffer.from('two '), Buffer.from('three')])
@@ -30,7 +30,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.match(b.transport.traffic, { datagramsIn: 1, datagramBytesIn: bytes, rejected: 0 })
   })
 
-  await t.test('frames arrive whole, in order, with the name of their sender', async (t) => {
+  await t.test("frames arrive intact and in order, with the sender's name", async (t) => {
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     const sent = Array.from({ length: 500 }, (_, i) => `frame ${i} ${'x'.repeat((i * 37) % 3_000)}`)
     for (const text of sent) a.transport.sendFrame(b.name, [Buffer.from(text.slice(0, 3)), Buffer.from(text.slice(3))])
@@ -46,7 +46,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.match(b.transport.traffic, { framesIn: 500 })
   })
 
-  await t.test('an answer uses the same connection', async (t) => {
+  await t.test('a response reuses the connection of the request', async (t) => {
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     a.transport.sendFrame(b.name, message('question'))
     await b.until('frame')
@@ -89,7 +89,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     await b.until('linkDown', ({ peer }) => peer === a.name)
   })
 
-  await t.test('a closed transport reports nothing, and can be closed twice', async (t) => {
+  await t.test('a closed transport emits no events, and can be closed twice', async (t) => {
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     a.transport.sendFrame(b.name, message('hello'))
     await b.until('frame')
@@ -121,7 +121,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.strictSame([...a.all('linkDown'), ...b.all('linkDown')], [])
   })
 
-  await t.test('a kept peer whose process is gone is reported as refused', async (t) => {
+  await t.test('reports a refused connection when a peer passed to keep() shuts down', async (t) => {
     const [a, b, c] = (await openAll(t, 3)) as [RecordingTransport, RecordingTransport, RecordingTransport]
     a.transport.keep([b.name, c.name])
     await a.until('linkUp', ({ peer }) => peer === b.name)
@@ -134,7 +134,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     )
   })
 
-  await t.test('a dropped peer is not reported, and can be reached again', async (t) => {
+  await t.test('drop() emits no linkDown locally, and the peer can be reached again', async (t) => {
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     a.transport.sendFrame(b.name, message('one'))
     await b.until('frame')
@@ -145,7 +145,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.strictSame(a.all('linkDown'), [])
   })
 
-  await t.test('a malformed name is unreachable, without an error', async (t) => {
+  await t.test('a malformed name is reported as unreachable rather than as an error', async (t) => {
     const [a] = (await openAll(t, 1)) as [RecordingTransport]
     for (const name of ['', ':', 'nonsense', '1.2.3:5', '127.0.0.1:0', '__proto__', 'a'.repeat(10_000)]) {
       a.transport.sendDatagram(name, message('x'))

@@ -65,7 +65,7 @@ async function flaws(page: Page): Promise<string[]> {
   return found.flatMap(({ id, nodes }) => nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`))
 }
 
-t.test('the page takes less than 100 kB, compressed', async (t) => {
+t.test('the dashboard is smaller than 100 kB when gzipped', async (t) => {
   const folder = join(top, 'dist/dashboard')
   const files = readdirSync(folder).map((name) => readFileSync(join(folder, name)))
   const sum = files.reduce((bytes, file) => bytes + gzipSync(file, { level: 9 }).length, 0)
@@ -75,7 +75,7 @@ t.test('the page takes less than 100 kB, compressed', async (t) => {
   t.notMatch(html, /<script(?![^>]* src=)|<style| style=| on\w+=/, 'nothing in it is inline')
 })
 
-t.test('the page works in a browser whose language Intl rejects', async (t) => {
+t.test('the dashboard works in a browser whose locale Intl rejects', async (t) => {
   const a = await served(t)
   const context = await browser.newContext()
   t.teardown(() => context.close())
@@ -87,7 +87,7 @@ t.test('the page works in a browser whose language Intl rejects', async (t) => {
   t.strictSame(found, [])
 })
 
-t.test('the page follows the theme of the system until the user selects one', async (t) => {
+t.test('the dashboard follows the system theme until the user selects one', async (t) => {
   const a = await served(t)
   const [dark, light] = ['rgb(13, 17, 23)', 'rgb(243, 245, 247)']
   for (const [colorScheme, themes] of [
@@ -128,7 +128,7 @@ t.test('browsers get the dashboard, other clients the plain page', async (t) => 
   }
 })
 
-t.test('the page shows changes of three peers', async (t) => {
+t.test('the dashboard shows live membership, keys, events and calls of a three-peer cluster', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const file = join(import.meta.dirname, 'fixtures/peer.ts')
@@ -193,7 +193,7 @@ t.test('the page shows changes of three peers', async (t) => {
   )
 })
 
-t.test('a page of a private peer reads and writes with the token', async (t) => {
+t.test('the dashboard of a private peer requires the token for reads and writes', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   const { page, found } = await open(t, a)
   await shows(page, '.unlock', 'Access token required.')
@@ -250,7 +250,7 @@ t.test('the state view shows maps, presence lists and counters, and sets keys of
   t.strictSame(found, [])
 })
 
-t.test('the state view counts the matches when keys without a row change', async (t) => {
+t.test('the state view updates its match count when keys outside the listed rows change', async (t) => {
   const a = await served(t)
   for (let i = 0; i < 600; i++) a.set(`key:${i}`, 0)
   const { page } = await open(t, a)
@@ -271,7 +271,7 @@ t.test('a view shows a change that arrives right after it opens', async (t) => {
   await shows(page, '.work .row', 'sum')
 })
 
-t.test('the axes of an idle peer have no labels for fractions', async (t) => {
+t.test('the chart axes of an idle peer have no fractional labels', async (t) => {
   const { page } = await open(t, await served(t))
   await page.evaluate(`labels = []; CanvasRenderingContext2D.prototype.fillText = (text) => labels.push(text); 0`)
   await page.waitForFunction(() => (Reflect.get(globalThis, 'labels') as string[]).includes('1\u202fms'))
@@ -362,7 +362,7 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
   t.strictSame(found, [])
 })
 
-t.test('the queues view lists jobs in pages, shows stacks and throughput, and retries all', async (t) => {
+t.test('the queues view paginates jobs, shows stacks and throughput, and retries all dead letters', async (t) => {
   const a = await served(t)
   a.map('sessions').set('one', 1)
   const work = new Dispatcher(a, { queue: await openFolder(t), stacks: true })
@@ -406,7 +406,7 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   t.strictSame(found, [])
 })
 
-t.test("the page answers an operator's five questions on PostgreSQL", { skip: noPostgres ?? false }, async (t) => {
+t.test('an operator can diagnose and clean up a PostgreSQL queue', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   const [a, b] = [await served(t), await served(t)]
   b.addPeer(a.name)
@@ -502,7 +502,7 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
   t.strictSame(found, [])
 })
 
-t.test('the queues view warns of a peer that serves the same name from another queue', async (t) => {
+t.test('the queues view warns if a peer serves the same job name from a different queue', async (t) => {
   const a = await served(t)
   const b = await served(t)
   b.addPeer(a.name)
@@ -516,7 +516,7 @@ t.test('the queues view warns of a peer that serves the same name from another q
   await t.resolves(shows(page, '.lost', `A different queue is used for mail on ${b.name}.`))
 })
 
-t.test('without lists in the engine, the queues view shows the newest dead letters', async (t) => {
+t.test('the queues view shows the newest dead letters even if the engine cannot list jobs', async (t) => {
   const a = await served(t)
   const queue = await openFolder(t)
   Object.defineProperty(queue.engine, 'lists', { value: undefined })
@@ -607,7 +607,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   t.strictSame(found, [])
 })
 
-t.test('the page has no forms until the user enters the token', async (t) => {
+t.test('the dashboard shows no forms until the user enters the token', async (t) => {
   const a = await served(t, { http: { token: 'long-secret' } })
   const { page } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
@@ -753,7 +753,7 @@ t.test('markup in names and values from other peers appears as text in every vie
   t.strictSame(wrong, [])
 })
 
-t.test('the page reports a partition of a hundred peers, without accessibility violations', async (t) => {
+t.test('the dashboard reports a partition in a 100-peer cluster, without accessibility violations', async (t) => {
   const stage = await new Stage(100).open(t)
   stage.peer(3).set('sensor', 1)
   const work = new Dispatcher(stage.seen, { queue: await openFolder(t) })
@@ -798,7 +798,7 @@ t.test('the page reports a partition of a hundred peers, without accessibility v
   }
 })
 
-t.test('the page keeps a bounded number of events under load', async (t) => {
+t.test('the dashboard keeps a bounded number of events under load', async (t) => {
   const a = await served(t)
   const { page, found } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')

@@ -3,7 +3,7 @@ import { defineEntity } from '../../lib/entities/index.js'
 
 const methods = { get: () => 1 }
 
-t.test('a faulty definition is refused with its reason', async (t) => {
+t.test('defineEntity() rejects an invalid definition with a descriptive error', async (t) => {
   const cases: [object, RegExp][] = [
     [{}, /^methods must be a plain object with at least one function, got undefined/],
     [{ methods: { get: 1 } }, /^methods.get must be a function, got 1/],

@@ -8,7 +8,7 @@ import { long } from '../fixtures/long.js'
 for (const hasQueue of [true, false]) {
   const mode = hasQueue ? 'with a queue' : 'without a queue'
 
-  t.test(`${mode}, an entity runs the calls of all peers one at a time, those of one peer in order`, async (t) => {
+  t.test(`${mode}, an entity runs calls one at a time, and preserves each peer's order`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue })
     const calls = [0, 1, 2].map((i) => Promise.all([1, 2, 3, 4].map(() => cluster.at(i).get('tea').add(10))))
     const results = await cluster.until(Promise.all(calls))
@@ -21,7 +21,7 @@ for (const hasQueue of [true, false]) {
     t.equal(cluster.log.length, 1, 'it has opened once')
   })
 
-  t.test(`${mode}, an idle entity closes, and opens again with its state`, async (t) => {
+  t.test(`${mode}, an idle entity closes, and reopens with its state`, async (t) => {
     const cluster = await Cluster.of((place) => counter(place, 600), { hasQueue, peers: 1 })
     const tea = cluster.at(0).get('tea')
     await cluster.until(tea.add())
@@ -35,7 +35,7 @@ for (const hasQueue of [true, false]) {
     t.strictSame(cluster.log, ['open tea 0', 'close tea 0', 'open tea 0'])
   })
 
-  long(`${mode}, replacing all peers under load fails no call and loses no change`, async (t) => {
+  long(`${mode}, a rolling deploy under load fails no call and loses no change`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue, peers: 3 })
     cluster.options = { hasQueue, entities: { host: false } }
     const { entities } = cluster.add()
@@ -65,7 +65,7 @@ for (const hasQueue of [true, false]) {
     t.ok(state.slowestMs < 250, `the slowest call took ${state.slowestMs} virtual ms`)
   })
 
-  t.test(`${mode}, the entities of a killed peer pass on at once`, async (t) => {
+  t.test(`${mode}, the entities of a killed peer fail over immediately`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue })
     const owner = await cluster.until(cluster.at(0).get('tea').where())
     const tea = cluster.at((owner + 1) % 3).get('tea')
@@ -80,7 +80,7 @@ for (const hasQueue of [true, false]) {
   })
 }
 
-t.test('a peer that stops without waiting leaves no timer, and hosts again after its next start', async (t) => {
+t.test('a peer whose shutdown times out leaks no timer, and hosts entities again after a restart', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 2 })
   const { peer, entities } = cluster.members[0]!
   await cluster.until(entities.get('tea').add())
@@ -98,7 +98,7 @@ t.test('a peer that stops without waiting leaves no timer, and hosts again after
   t.strictSame(cluster.sim.violations, [])
 })
 
-t.test('a call waits for a host within its deadline, and names a method that the host lacks', async (t) => {
+t.test('a call waits for a host until its deadline, and fails if the host lacks the method', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { host: false } })
   const error = await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).add())
   t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /no live peer hosts counter/ })
@@ -110,7 +110,7 @@ t.test('a call waits for a host within its deadline, and names a method that the
   t.match(await cluster.failure(cluster.at(0).get('tea').add()), lacking)
 })
 
-t.test('a durable job serves as a timer, also when its entity has lost its host', async (t) => {
+t.test("a delayed job works as an entity timer, even if the entity's host crashes", async (t) => {
   const cluster = await Cluster.of(counter, { peers: 2 })
   for (const { work, entities } of cluster.members) {
     work.serve('wake', (key: string) => entities.get(key).add(), { durable: true })
@@ -121,7 +121,7 @@ t.test('a durable job serves as a timer, also when its entity has lost its host'
   t.equal(await cluster.until(cluster.members[1 - owner]!.work.outcome(token)), 1)
 })
 
-t.test('a close hook can set a timer while its dispatcher stops', async (t) => {
+t.test('a close hook can enqueue a delayed job while its dispatcher is stopping', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 2 })
   const { work } = cluster.members[0]!
   const close = () => work.enqueue('wake', 'tea', { delay: 200 })
@@ -131,7 +131,7 @@ t.test('a close hook can set a timer while its dispatcher stops', async (t) => {
   t.match(await cluster.until(cluster.members[1]!.work.queues()), [{ name: 'wake' }])
 })
 
-t.test('bad arguments are refused with their reason', async (t) => {
+t.test('rejects invalid arguments with a descriptive error', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const { work, entities } = cluster.members[0]!
   const type = defineEntity('counter', { methods: { read: () => 0 } })

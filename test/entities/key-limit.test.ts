@@ -10,20 +10,20 @@ function fill(limit: KeyLimit, key: string, most = Infinity): number {
   return count
 }
 
-t.test('fifty full keys leave room for a further one', async (t) => {
+t.test('fifty keys at their limit still leave room for another key', async (t) => {
   const limit = new KeyLimit(10_000)
   const counts = Array.from({ length: 51 }, (_, key) => fill(limit, String(key)))
   t.strictSame(counts.slice(0, 2), [10_000, 3_333])
   t.ok(counts.every((count) => count > 0))
 })
 
-t.test('keys with one call each get the limit and no more', async (t) => {
+t.test('keys with one call each can fill the limit but not exceed it', async (t) => {
   const limit = new KeyLimit(100)
   for (let key = 0; key < 200; key++) fill(limit, String(key), 1)
   t.equal(limit.total, 100)
 })
 
-t.test('all that fits the limit is accepted, and twice the limit is never exceeded', async () => {
+t.test('accepts everything within the limit, and never exceeds twice the limit', async () => {
   holds(
     fc.property(fc.array(fc.tuple(fc.nat(9), fc.nat(60)), { maxLength: 100 }), (steps) => {
       const limit = new KeyLimit(100)

@@ -25,7 +25,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
   }
 })
 
-t.test('a host with another queue or none gets no entities and can still call, and all hosts warn', async (t) => {
+t.test('a host with a different queue or none owns no entities but can call, and all hosts warn', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const other = await openQueue('memory:')
   const warnings = await warningsOf(async () => {
@@ -83,7 +83,7 @@ async function withStandby(hasQueue = true) {
   return { cluster, sim: cluster.sim, tea, other }
 }
 
-t.test('a host with another queue stands by through a rolling restart, and after the last stop', async (t) => {
+t.test('a standby host does not take over during a rolling restart, or after all others stop', async (t) => {
   const { cluster, sim, tea } = await withStandby()
   for (const index of [0, 1, 0, 1]) {
     cluster.install(sim.restart(index))
@@ -98,7 +98,7 @@ t.test('a host with another queue stands by through a rolling restart, and after
   t.equal(await cluster.until(tea.add()), 3)
 })
 
-t.test('hosts that stand by serve again when a host of their queue is the first to start', async (t) => {
+t.test('standby hosts become active when a host with their queue starts while no other is active', async (t) => {
   const { cluster, sim, tea, other } = await withStandby()
   await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
   cluster.install(sim.add(), other)
@@ -107,7 +107,7 @@ t.test('hosts that stand by serve again when a host of their queue is the first 
   t.equal(await cluster.until(tea.where()), 2)
 })
 
-t.test('a host with another queue stands by while the other hosts cannot reach theirs', async (t) => {
+t.test('a standby host does not take over while the active hosts cannot reach their queue', async (t) => {
   const { cluster, sim, tea } = await withStandby()
   cluster.queue.setFaults({ isAway: true })
   await sim.run(2_000)
@@ -117,7 +117,7 @@ t.test('a host with another queue stands by while the other hosts cannot reach t
   t.equal(await cluster.until(tea.add()), 2)
 })
 
-t.test('a host with another queue stands by when the last host stops before its successor is ready', async (t) => {
+t.test('a standby host does not take over if the last host stops before its successor is ready', async (t) => {
   const { cluster, sim, tea } = await withStandby()
   await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
   const added = tea.add()
@@ -131,7 +131,7 @@ t.test('a host with another queue stands by when the last host stops before its 
   t.notMatch(warnings.join(), `${cluster.members[3]!.peer.name} hosts no entities`)
 })
 
-t.test('hosts with another queue or none stand by through a deploy during an outage', async (t) => {
+t.test('a standby host does not take over during a deploy that overlaps a queue outage', async (t) => {
   for (const hasQueue of [true, false]) {
     const { cluster, sim, tea } = await withStandby(hasQueue)
     cluster.queue.setFaults({ isAway: true })
@@ -157,7 +157,7 @@ async function withFirstQueue() {
   return { cluster, sim: cluster.sim, tea }
 }
 
-t.test('a host without a queue does not wait for hosts with one to take its states, and warns', async (t) => {
+t.test('a host without a queue drops its states with a warning if the other hosts have a queue', async (t) => {
   const { cluster, tea } = await withFirstQueue()
   t.equal(await cluster.until(tea.read()), 0)
   const warnings = await warningsOf(() => cluster.until(cluster.at(0).stop()))
@@ -165,7 +165,7 @@ t.test('a host without a queue does not wait for hosts with one to take its stat
   t.equal(warnings.length, 1)
 })
 
-t.test('a host without a queue keeps its states while it stands by, also through an outage of the queue', async (t) => {
+t.test('a host without a queue keeps its states while on standby, even through a queue outage', async (t) => {
   const { cluster, sim, tea } = await withFirstQueue()
   cluster.queue.setFaults({ isAway: true })
   await sim.run(7_000)

@@ -26,7 +26,7 @@ interface Machine {
 t.setTimeout(fileMs)
 
 for (const seed of [firstSeed, firstSeed + 1]) {
-  t.test(`no contents are lost without a report, with seed ${seed}`, async (t) => {
+  t.test(`never loses file contents without reporting a conflict, with seed ${seed}`, async (t) => {
     let state = seed * 7_919
     const below = (count: number): number => (state = (state * 48_271) % 2_147_483_647) % count
     const hub = await new Telepathine(0).start().ready()

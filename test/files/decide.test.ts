@@ -22,7 +22,7 @@ const disks = hashes.flatMap((hash) =>
   ),
 )
 
-t.test('the rules hold for every base, disk and remote version', async (t) => {
+t.test('satisfies its invariants for every combination of base, disk and remote versions', async (t) => {
   const broken = new Map<string, unknown>()
   for (const base of [undefined, ...versions]) {
     for (const disk of [undefined, ...disks]) {
@@ -57,7 +57,7 @@ t.test('the rules hold for every base, disk and remote version', async (t) => {
   t.strictSame([...broken], [])
 })
 
-t.test('a version that descends through a third peer is no conflict, and its sibling is one', async (t) => {
+t.test('treats a concurrent version as a conflict, but not a descendant via a third peer', async (t) => {
   const base = { hash: 'x', time: 1, seen: { a: 1 } }
   const disk = { hash: 'x', time: 1, hasNewMode: false }
   const remote = { hash: 'z', time: 3, replaced: 'y' }
@@ -66,7 +66,7 @@ t.test('a version that descends through a third peer is no conflict, and its sib
   t.strictSame(decideSyncAction(base, disk, { ...remote, seen: { b: 2, c: 3 } }), { kind: 'take', isConflict: true })
 })
 
-t.test('a lineage keeps its latest editors', async (t) => {
+t.test('a lineage keeps only the most recent editors', async (t) => {
   let seen = {}
   for (let time = 1; time <= 100; time++) seen = mergeLineage(`editor ${time}`, time, [seen])
   t.equal(Math.min(...Object.values<number>(seen)), 101 - maxLineageEditors)

@@ -30,7 +30,7 @@ for (const [change, running, restarted] of [
   ['mv in away && mkdir in', 'unknown', 'unknown'],
 ] as const) {
   t.test(
-    `after "${change}" a file is ${running}, and ${restarted} for a new process`,
+    `after "${change}", a file's status is ${running}, or ${restarted} after a restart`,
     { skip: isWindows },
     async (t) => {
       const { run, start } = await scene(t)
@@ -48,7 +48,7 @@ for (const [mode, listed] of [
   ['000', 'sub/'],
   ['444', 'sub/x'],
 ] as const) {
-  t.test(`the files of a folder with mode ${mode} are not absent`, { skip: isWindows }, async (t) => {
+  t.test(`doesn't treat the files in a directory with mode ${mode} as deleted`, { skip: isWindows }, async (t) => {
     const { run, start } = await scene(t)
     run(`chmod ${mode} in/sub`)
     const isRoot = process.getuid?.() === 0

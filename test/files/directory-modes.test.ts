@@ -11,7 +11,7 @@ for (const [From, To] of [
   [FileInput, FileOutput],
   [FileSync, FileSync],
 ] as const) {
-  t.test(`the folders of a ${To.name} follow the modes of their originals`, { skip: isWindows }, async (t) => {
+  t.test(`${To.name} mirrors the permissions of the source directories`, { skip: isWindows }, async (t) => {
     const [from, to] = [await emptyFolder(t), join(await emptyFolder(t), 'copy')]
     const modeOf = (name: string) => statSync(join(to, name)).mode & 0o777
     mkdirSync(join(from, 'keys/old'), { recursive: true })

@@ -2,7 +2,7 @@ import t from 'tap'
 import { setImmediate as turn } from 'node:timers/promises'
 import { FileNameQueue } from '../../lib/files/file-name-queue.js'
 
-t.test('processes one name at a time, and each waiting name once', async (t) => {
+t.test('processes one name at a time, and deduplicates waiting names', async (t) => {
   const done: string[] = []
   let running = 0
   const queue = new FileNameQueue(async (name) => {
@@ -16,7 +16,7 @@ t.test('processes one name at a time, and each waiting name once', async (t) => 
   t.strictSame(done, ['a', 'b', 'c'])
 })
 
-t.test('processes a name again if it is added during its work', async (t) => {
+t.test('processes a name again if it is added while it is being processed', async (t) => {
   let looks = 0
   const queue = new FileNameQueue(async (name) => {
     if (++looks === 1) queue.add(name)
@@ -27,7 +27,7 @@ t.test('processes a name again if it is added during its work', async (t) => {
   t.equal(looks, 2)
 })
 
-t.test('continues after it was idle', async (t) => {
+t.test('resumes after being idle', async (t) => {
   const done: string[] = []
   const queue = new FileNameQueue(async (name) => void done.push(name))
   queue.add('a')
@@ -37,7 +37,7 @@ t.test('continues after it was idle', async (t) => {
   t.strictSame(done, ['a', 'b'])
 })
 
-t.test('close finishes the waiting names and accepts no more', async (t) => {
+t.test('close() finishes the waiting names and ignores new ones', async (t) => {
   const done: string[] = []
   const queue = new FileNameQueue(async (name) => {
     await turn()
@@ -53,7 +53,7 @@ t.test('close finishes the waiting names and accepts no more', async (t) => {
   t.strictSame(done, ['a', 'b'])
 })
 
-t.test('passed does not wait for later names', async (t) => {
+t.test('can wait for the names queued so far without waiting for later ones', async (t) => {
   const done: string[] = []
   const queue = new FileNameQueue(async (name) => {
     await turn()
@@ -66,7 +66,7 @@ t.test('passed does not wait for later names', async (t) => {
   await queue.close()
 })
 
-t.test('processes a backlog in batches, and the names that may not overlap alone', async (t) => {
+t.test('processes a backlog in concurrent batches, but runs exclusive names alone', async (t) => {
   const running = new Set<string>()
   const done: string[] = []
   const faults: string[] = []

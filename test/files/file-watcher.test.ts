@@ -41,7 +41,7 @@ function withoutPolls(t: Test) {
   return clock
 }
 
-t.test('reports existing files before it resolves', async (t) => {
+t.test('reports existing files before open() resolves', async (t) => {
   const folder = await emptyFolder(t)
   await mkdir(join(folder, 'a/b'), { recursive: true })
   writeFileSync(join(folder, 'a/b/c.txt'), 'c')
@@ -51,7 +51,7 @@ t.test('reports existing files before it resolves', async (t) => {
   t.strictSame(told.sort(), ['settled a/b/c.txt', 'settled d'])
 })
 
-t.test('reports new, changed and deleted files by their names, without a scan', async (t) => {
+t.test('reports new, changed and deleted files by name without polling', async (t) => {
   withoutPolls(t)
   const folder = await emptyFolder(t)
   const { told } = await watching(t, folder)
@@ -66,7 +66,7 @@ t.test('reports new, changed and deleted files by their names, without a scan', 
   await until(() => told.includes('settled ü/x'))
 })
 
-t.test('waits until a file is complete', async (t) => {
+t.test('reports a file only after it stops changing', async (t) => {
   const folder = await emptyFolder(t)
   const { told } = await watching(t, folder, 250)
   for (let i = 0; i < 12; i++) {
@@ -81,7 +81,7 @@ t.test('waits until a file is complete', async (t) => {
   t.strictSame(told, ['settled slow', 'settled marker'], 'and once')
 })
 
-t.test('reports the last of many quick changes, and a deletion after them', async (t) => {
+t.test('reports the last of many rapid changes, and a deletion that follows them', async (t) => {
   const folder = await emptyFolder(t)
   const path = join(folder, 'x')
   let last = ''
@@ -101,7 +101,7 @@ t.test('reports the last of many quick changes, and a deletion after them', asyn
   }
 })
 
-t.test('a replaced file counts as changed, not as deleted', async (t) => {
+t.test('treats a replaced file as changed rather than deleted', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'x'), 'old')
   const found: boolean[] = []
@@ -119,7 +119,7 @@ t.test('a replaced file counts as changed, not as deleted', async (t) => {
   t.notOk(found.includes(false))
 })
 
-t.test('watches a single file under its name', async (t) => {
+t.test('watches a single file and reports it by name', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'one.txt'), '1')
   writeFileSync(join(folder, 'other.txt'), '1')
@@ -131,7 +131,7 @@ t.test('watches a single file under its name', async (t) => {
   t.strictSame(told, ['settled one.txt', 'settled one.txt'])
 })
 
-t.test('ignores links and unfinished files', async (t) => {
+t.test('ignores files behind symlinks, and partial files', async (t) => {
   const home = await emptyFolder(t)
   await mkdir(join(home, 'outside'))
   await mkdir(join(home, 'in'))
@@ -147,12 +147,12 @@ t.test('ignores links and unfinished files', async (t) => {
   )
 })
 
-t.test('rejects for a missing path', async (t) => {
+t.test("rejects if the path doesn't exist", async (t) => {
   const folder = await emptyFolder(t)
   await t.rejects(watching(t, join(folder, 'none')), { code: 'ENOENT' })
 })
 
-t.test('reports the changes before it was closed, and none after', async (t) => {
+t.test('reports changes made before close(), but not after', async (t) => {
   const folder = await emptyFolder(t)
   const { told, watch } = await watching(t, folder)
   const slower = await watching(t, folder, 150)
@@ -163,7 +163,7 @@ t.test('reports the changes before it was closed, and none after', async (t) => 
   t.strictSame(told, ['settled a'])
 })
 
-t.test('waits for a settling time beyond the range of one timer', async (t) => {
+t.test('supports a settle time longer than the maximum setTimeout delay', async (t) => {
   const folder = await emptyFolder(t)
   const dayMs = 24 * 3_600_000
   const { told } = await watching(t, folder, 30 * dayMs)
@@ -216,20 +216,24 @@ async function withReusedInode(t: Test) {
 
 const onLinux = { skip: process.platform !== 'linux' }
 
-t.test('a new folder with the old inode and another mode is noticed before its event', onLinux, async (t) => {
-  const { folder, watch, replace, replaced } = await withReusedInode(t)
-  chmodSync(folder, 0o750)
-  await watch.checkRoot()
-  t.equal(replaced.callCount, 0, 'a new mode alone replaces nothing')
-  await watch.checkRoot()
-  replace(0o755)
-  await watch.checkRoot()
-  t.equal(replaced.callCount, 1)
-})
+t.test(
+  'detects a new directory with the same inode and a different mode before its event arrives',
+  onLinux,
+  async (t) => {
+    const { folder, watch, replace, replaced } = await withReusedInode(t)
+    chmodSync(folder, 0o750)
+    await watch.checkRoot()
+    t.equal(replaced.callCount, 0, 'a new mode alone replaces nothing')
+    await watch.checkRoot()
+    replace(0o755)
+    await watch.checkRoot()
+    t.equal(replaced.callCount, 1)
+  },
+)
 
 for (const polls of [0, 1]) {
   t.test(
-    `a new folder with the old inode is noticed ${polls} polls after a burst hid its event`,
+    `detects a new directory with the same inode ${polls} polls after a burst hid its event`,
     onLinux,
     async (t) => {
       const { clock, folder, watch, replace, replaced } = await withReusedInode(t)

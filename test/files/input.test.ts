@@ -39,7 +39,7 @@ function mount(folder: string, round: number, text: string): void {
   for (const name of ['cert.pem', 'sub']) symlinkSync(`..data/${name}`, join(folder, name))
 }
 
-t.test('shares the files of a folder byte for byte', async (t) => {
+t.test('publishes the files in a directory byte for byte', async (t) => {
   const folder = await emptyFolder(t)
   const all = Uint8Array.from({ length: 256 }, (_, i) => i)
   await mkdir(join(folder, 'sub/ü'), { recursive: true })
@@ -54,7 +54,7 @@ t.test('shares the files of a folder byte for byte', async (t) => {
   t.match(peer.get('file:empty'), { data: { length: 0 } })
 })
 
-t.test('shares a single file under its name with a chosen prefix', async (t) => {
+t.test('publishes a single file under its name with a custom keyPrefix', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'one.txt'), 'one')
   await writeFile(join(folder, 'two.txt'), 'two')
@@ -62,7 +62,7 @@ t.test('shares a single file under its name with a chosen prefix', async (t) => 
   t.strictSame(peer.keys(), ['config/one.txt'])
 })
 
-t.test('publishes changes and deletions, but no unchanged file', async (t) => {
+t.test('publishes changes and deletions, but not files whose contents are unchanged', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'a'), '1')
   const { peer, input } = await sharing(t, folder)
@@ -79,7 +79,7 @@ t.test('publishes changes and deletions, but no unchanged file', async (t) => {
   t.strictSame(peer.keys(), ['file:b'])
 })
 
-t.test('leaves out large files, and keeps the last version of those that become too large', async (t) => {
+t.test('skips oversized files, and keeps the last version of a file that grows too large', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'large'), Buffer.alloc(101))
   await writeFile(join(folder, 'fits'), Buffer.alloc(100))
@@ -92,7 +92,7 @@ t.test('leaves out large files, and keeps the last version of those that become 
   t.strictSame(errors, ['ERR_TOO_LARGE', 'ERR_TOO_LARGE'])
 })
 
-t.test('accepts at most one mebibyte by default', async (t) => {
+t.test('limits files to 1 MiB by default', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'fits'), Buffer.alloc(1 << 20))
   await writeFile(join(folder, 'large'), Buffer.alloc((1 << 20) + 1))
@@ -100,7 +100,7 @@ t.test('accepts at most one mebibyte by default', async (t) => {
   t.strictSame(peer.keys(), ['file:fits'])
 })
 
-t.test('shares backup files of editors', async (t) => {
+t.test('publishes editor backup files', async (t) => {
   const folder = join(await emptyFolder(t), 'data~')
   await mkdir(join(folder, 'old~'), { recursive: true })
   const names = ['notes~', 'v1.data.swp', '.x.swx', 'x.subl-1.tmp', '.env', 'old~/x']
@@ -111,7 +111,7 @@ t.test('shares backup files of editors', async (t) => {
 })
 
 t.test(
-  'reports a name that is not UTF-8, at the start and later',
+  "reports file names that aren't valid UTF-8, at startup and afterwards",
   { skip: process.platform !== 'linux' },
   async (t) => {
     const folder = await emptyFolder(t)
@@ -126,7 +126,7 @@ t.test(
   },
 )
 
-t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 }, async (t) => {
+t.test('reports unreadable files and directories', { skip: process.getuid?.() !== 0 }, async (t) => {
   const folder = await emptyFolder(t, publicTmpdir())
   await chmod(folder, 0o755)
   await writeFile(join(folder, 'secret'), 'x', { mode: 0o000 })
@@ -139,7 +139,7 @@ t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 
   t.strictSame(peer.keys(), [])
 })
 
-t.test('publishes changes of the execute permission', { skip: isWindows }, async (t) => {
+t.test('publishes changes to the executable bit', { skip: isWindows }, async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'run'), 'x', { mode: 0o755 })
   await writeFile(join(folder, 'text'), 'x')
@@ -152,7 +152,7 @@ t.test('publishes changes of the execute permission', { skip: isWindows }, async
   await until(() => markOf('text') === true && markOf('run') === false)
 })
 
-t.test('leaves out names that some systems do not allow', { skip: isWindows }, async (t) => {
+t.test('skips and reports names that are invalid on some systems', { skip: isWindows }, async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a:b', 'nul.txt', 'back\\slash', 'fine']) await writeFile(join(folder, name), 'x')
   const { peer, errors } = await sharing(t, folder)
@@ -160,7 +160,7 @@ t.test('leaves out names that some systems do not allow', { skip: isWindows }, a
   t.strictSame(errors, ['ERR_KEY', 'ERR_KEY', 'ERR_KEY'])
 })
 
-t.test('waits while the peer is overloaded, and shares the rest when it is closed', async (t) => {
+t.test('pauses under backpressure, and publishes the remaining files on close()', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a', 'b', 'c']) await writeFile(join(folder, name), name)
   const peer = new Peers().add('a')
@@ -176,7 +176,7 @@ t.test('waits while the peer is overloaded, and shares the rest when it is close
   t.equal(peer.keys().length, 3)
 })
 
-t.test('close stops to watch and leaves the files shared; a second call does nothing', async (t) => {
+t.test('close() stops watching, leaves the files published and is idempotent', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'a'), 'a')
   const { peer, input } = await sharing(t, folder)
@@ -188,7 +188,7 @@ t.test('close stops to watch and leaves the files shared; a second call does not
   t.equal(peer.eventNames().length, 0)
 })
 
-t.test('refuses a missing path and unknown options', async (t) => {
+t.test('rejects a missing path and invalid options', async (t) => {
   const folder = await emptyFolder(t)
   const peer = new Peers().add('a').peer
   const input = new FileInput(peer, join(folder, 'none'))
@@ -202,13 +202,13 @@ t.test('refuses a missing path and unknown options', async (t) => {
   }
 })
 
-t.test('refuses a path that is not a string', async (t) => {
+t.test('rejects a path that is empty or not a string', async (t) => {
   for (const path of [undefined, '', 5]) {
     t.throws(() => new FileInput(new Peers().add('a').peer, path as string), { code: 'ERR_OPTION', message: /^path/ })
   }
 })
 
-t.test('follows a folder that is removed and made again, or renamed into place', async (t) => {
+t.test('keeps watching a directory that is recreated or renamed into place', async (t) => {
   const home = await emptyFolder(t)
   const folder = join(home, 'dist')
   const build = (path: string, text: string) => {
@@ -233,7 +233,7 @@ t.test('follows a folder that is removed and made again, or renamed into place',
   await shares(peer, { 'sub/x': '5' })
 })
 
-t.test('follows the links of a Kubernetes volume, for a file and for the folder', async (t) => {
+t.test('follows the symlinks of a Kubernetes volume, for a single file and for a directory', async (t) => {
   const folder = await emptyFolder(t)
   mount(folder, 0, 'old')
   const [one, all] = await Promise.all([sharing(t, join(folder, 'cert.pem')), sharing(t, folder)])
@@ -249,7 +249,7 @@ t.test('follows the links of a Kubernetes volume, for a file and for the folder'
   t.strictSame([withdrawn, one.errors, all.errors], [0, [], []])
 })
 
-t.test('shares a link under its own name, but no link that leads out of a shared folder', async (t) => {
+t.test('publishes a symlink under its own name, but skips links that leave the synced directory', async (t) => {
   const home = await emptyFolder(t)
   mkdirSync(join(home, 'live'))
   for (const n of ['1', '2']) writeFileSync(join(home, `cert${n}.pem`), n)
@@ -263,7 +263,7 @@ t.test('shares a link under its own name, but no link that leads out of a shared
   await shares(one.peer, { 'cert.pem': '2' })
 })
 
-t.test('is ready beside a busy file, and reports it', async (t) => {
+t.test('becomes ready despite a file that keeps changing, and reports that file', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'quiet'), 'quiet')
   const append = () => appendFileSync(join(folder, 'log'), '.')
@@ -279,7 +279,7 @@ t.test('is ready beside a busy file, and reports it', async (t) => {
   await until(() => errors.includes('ERR_BUSY'))
 })
 
-t.test('close shares the changes before it, and no deletion after it', async (t) => {
+t.test('close() publishes earlier changes, but not a deletion made after the call', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['changed', 'deleted', 'deleted later']) writeFileSync(join(folder, name), '1')
   const { peer, input } = await sharing(t, folder)
@@ -294,7 +294,7 @@ t.test('close shares the changes before it, and no deletion after it', async (t)
   t.match(peer.get('file:changed'), { data: { length: 2 } })
 })
 
-t.test('withdraws a file that was deleted between two inputs of one peer', async (t) => {
+t.test('unpublishes a file that was deleted before a new FileInput opened on the same peer', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a', 'b']) writeFileSync(join(folder, name), name)
   const { peer, input } = await sharing(t, folder)
@@ -304,7 +304,7 @@ t.test('withdraws a file that was deleted between two inputs of one peer', async
   t.strictSame(peer.keys(), ['file:b'])
 })
 
-t.test('a folder that vanishes as a whole deletes nothing until it shows a file', async (t) => {
+t.test('deletes nothing when the directory is replaced by an empty one, until a file appears', async (t) => {
   const home = await emptyFolder(t)
   const folder = join(home, 'volume')
   mkdirSync(folder)
@@ -320,7 +320,7 @@ t.test('a folder that vanishes as a whole deletes nothing until it shows a file'
   await shares(peer, {})
 })
 
-t.test('a subfolder that becomes a link deletes nothing, and is reported', async (t) => {
+t.test("reports a subdirectory that becomes a symlink, and doesn't delete its files", async (t) => {
   const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
   // Windows can't rename a directory while a subdirectory is watched.
   const inner = isWindows ? 'sub' : 'sub/deep'
@@ -336,7 +336,7 @@ t.test('a subfolder that becomes a link deletes nothing, and is reported', async
   await t.resolves(shares(peer, { top: '1' }), 'until the link is deleted')
 })
 
-t.test('removing a link withdraws the files behind it, even if that leaves the folder empty', async (t) => {
+t.test('removing a symlink unpublishes the files behind it, even if the directory becomes empty', async (t) => {
   const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
   mkdirSync(join(folder, 'sub'))
   writeFileSync(join(folder, 'sub/x'), 'x')
@@ -348,40 +348,37 @@ t.test('removing a link withdraws the files behind it, even if that leaves the f
   await t.resolves(shares(peer, {}))
 })
 
-t.test(
-  'a link that is not followed keeps the copies of its name, also after a restart, until it is removed',
-  async (t) => {
-    const [folder, copies] = [await emptyFolder(t), await emptyFolder(t)]
-    const files = { top: '1', cert: '2', 'moved/x': '3', 'missing/x': '4' }
-    for (const name of ['moved', 'missing']) mkdirSync(join(folder, name))
-    for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text)
-    const peers = new Peers()
-    const first = await new FileInput(peers.add('first').peer, folder, { settleMS: 5 }).ready()
-    const output = new FileOutput(peers.add('receiver').peer, copies)
-    t.teardown(() => output.close())
-    const copied = (wanted: object) => until(async () => isDeepStrictEqual(await filesOf(copies), wanted))
-    await copied(files)
-    await first.close()
-    peers.kill('first')
-    const links = { cert: '../gone/cert', moved: await emptyFolder(t), missing: '../gone' }
-    for (const [name, target] of Object.entries(links)) {
-      rmSync(join(folder, name), { recursive: true })
-      symlinkSync(target, join(folder, name))
-    }
-    const second = new FileInput(peers.add('second').peer, folder, { settleMS: 5 })
-    t.teardown(() => second.close())
-    const errors = new Set<string | undefined>()
-    second.on('error', ({ message }) => errors.add(message.split('"')[1]))
-    await second.ready()
-    writeFileSync(join(folder, 'top'), 'new')
-    await copied({ ...files, top: 'new' })
-    t.strictSame(errors, new Set(Object.keys(links)))
-    for (const name of Object.keys(links)) rmSync(join(folder, name))
-    await copied({ top: 'new' })
-  },
-)
+t.test('receivers keep their copies for a skipped symlink until it is removed, even across restarts', async (t) => {
+  const [folder, copies] = [await emptyFolder(t), await emptyFolder(t)]
+  const files = { top: '1', cert: '2', 'moved/x': '3', 'missing/x': '4' }
+  for (const name of ['moved', 'missing']) mkdirSync(join(folder, name))
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text)
+  const peers = new Peers()
+  const first = await new FileInput(peers.add('first').peer, folder, { settleMS: 5 }).ready()
+  const output = new FileOutput(peers.add('receiver').peer, copies)
+  t.teardown(() => output.close())
+  const copied = (wanted: object) => until(async () => isDeepStrictEqual(await filesOf(copies), wanted))
+  await copied(files)
+  await first.close()
+  peers.kill('first')
+  const links = { cert: '../gone/cert', moved: await emptyFolder(t), missing: '../gone' }
+  for (const [name, target] of Object.entries(links)) {
+    rmSync(join(folder, name), { recursive: true })
+    symlinkSync(target, join(folder, name))
+  }
+  const second = new FileInput(peers.add('second').peer, folder, { settleMS: 5 })
+  t.teardown(() => second.close())
+  const errors = new Set<string | undefined>()
+  second.on('error', ({ message }) => errors.add(message.split('"')[1]))
+  await second.ready()
+  writeFileSync(join(folder, 'top'), 'new')
+  await copied({ ...files, top: 'new' })
+  t.strictSame(errors, new Set(Object.keys(links)))
+  for (const name of Object.keys(links)) rmSync(join(folder, name))
+  await copied({ top: 'new' })
+})
 
-t.test('a link whose volume vanishes stays shared, and one whose target is deleted does not', async (t) => {
+t.test('keeps publishing a symlink if its volume disappears, but not if its target is deleted', async (t) => {
   const home = await emptyFolder(t)
   for (const name of ['volume', 'in/inner']) mkdirSync(join(home, name), { recursive: true })
   for (const name of ['volume/x', 'in/inner/x', 'in/x']) writeFileSync(join(home, name), 'x')
@@ -398,7 +395,7 @@ t.test('a link whose volume vanishes stays shared, and one whose target is delet
   t.strictSame([one.peer.keys(), all.peer.keys().includes('file:through')], [['file:single'], true])
 })
 
-t.test('a new file in an uncovered mount point deletes nothing', async (t) => {
+t.test('deletes nothing when a file is created in the mount point of an unmounted volume', async (t) => {
   const [mountPoint, folder] = [await emptyFolder(t), await emptyFolder(t)]
   writeFileSync(join(folder, 'x'), 'x')
   const createdAt = Date.now()

@@ -25,12 +25,12 @@ const refused: Record<string, string[]> = {
 }
 
 for (const [what, names] of Object.entries(refused)) {
-  t.test(`refuses ${what}`, async (t) => {
+  t.test(`rejects ${what}`, async (t) => {
     for (const name of names) t.type(fileNameError(name), 'string', JSON.stringify(name))
   })
 }
 
-t.test('allows names that every system allows', async (t) => {
+t.test('accepts names that are valid on every system', async (t) => {
   const names = [
     'a',
     'a.txt',
@@ -56,7 +56,7 @@ t.test('allows names that every system allows', async (t) => {
   for (const name of names) t.equal(fileNameError(name), undefined, JSON.stringify(name))
 })
 
-t.test('a path may be anything that this system allows inside the folder', async (t) => {
+t.test('accepts a path that is valid on the given platform and stays inside the directory', async (t) => {
   const windows = ['C:/x', 'c:x', String.raw`a\..\..\x`, 'NUL.txt', 'a:b', 'a.', 'what?']
   for (const path of windows) {
     t.equal(pathError(path, 'linux'), undefined, path)

@@ -65,7 +65,7 @@ async function scene(t: Test, files: Record<string, string>) {
 t.setTimeout(fileMs)
 
 for (const isMoved of [false, true]) {
-  t.test(`a rollback${isMoved ? ' in another folder' : ''} and a deletion win over an ended peer`, async (t) => {
+  t.test(`a rollback${isMoved ? ' in another directory' : ''} and a deletion override a stopped sender`, async (t) => {
     const { from, put, sharer, receiver, has } = await scene(t, { conf: 'broken' })
     const first = await receiver()
     const broken = await sharer()
@@ -88,7 +88,7 @@ for (const isMoved of [false, true]) {
 }
 
 for (const where of ['the same address', 'a new address', 'a new path with the same source']) {
-  t.test(`a sharer that restarts on ${where} removes only the files that it has lost`, async (t) => {
+  t.test(`a sender that restarts on ${where} removes only the files it no longer has`, async (t) => {
     const { from, put, sharer, receiver, has, removed } = await scene(t, { kept: '1', lost: '1' })
     const port = where === 'the same address' ? await freePorts(1) : 0
     const options = where.endsWith('source') ? { source: 'site' } : {}
@@ -106,7 +106,7 @@ for (const where of ['the same address', 'a new address', 'a new path with the s
   })
 }
 
-t.test('the copies of an ended peer stay beside another sharer, also when it is forgotten', async (t) => {
+t.test("keeps a stopped sender's copies after it is forgotten, even if another sender is running", async (t) => {
   const { to, put, sharer, receiver, has } = await scene(t, { old: '1' })
   const { peer, share } = await receiver({ peer: { forgetAfterMS: 1_000 } })
   const first = await sharer()
@@ -120,7 +120,7 @@ t.test('the copies of an ended peer stay beside another sharer, also when it is 
   t.strictSame(await filesOf(to), { old: '1', other: '2' })
 })
 
-t.test('a copy stays when its file grows past the limit, also after a restart', async (t) => {
+t.test('keeps a copy when its original exceeds maxFileSize, even after the sender restarts', async (t) => {
   const { from, put, sharer, receiver, has, removed, errors } = await scene(t, { big: 'small' })
   const port = await freePorts(1)
   await receiver()
@@ -137,7 +137,7 @@ t.test('a copy stays when its file grows past the limit, also after a restart', 
   await has({ marker: '' })
 })
 
-t.test('a restarted receiver removes deleted copies, and no file of the user', async (t) => {
+t.test("a restarted receiver removes copies of deleted files, but not the user's own files", async (t) => {
   const { from, to, put, sharer, receiver, has, errors } = await scene(t, { a: 'a', edited: 'e', kept: 'k' })
   const input = await sharer()
   const first = await receiver()
@@ -155,7 +155,7 @@ t.test('a restarted receiver removes deleted copies, and no file of the user', a
   t.strictSame(errors, ['ERR_DENIED'])
 })
 
-t.test('a deletion just before the end of a sharer reaches a receiver that starts later', async (t) => {
+t.test('a deletion just before the sender shuts down reaches a receiver that starts later', async (t) => {
   const { from, sharer, receiver, has } = await scene(t, { a: 'a', b: 'b' })
   const [input, first] = [await sharer(), await receiver()]
   await has({ a: 'a', b: 'b' })
@@ -166,7 +166,7 @@ t.test('a deletion just before the end of a sharer reaches a receiver that start
   await has({ b: 'b' })
 })
 
-t.test('an output that opens on a running peer applies the deletions of an ended sharer', async (t) => {
+t.test("a FileOutput opened on a running peer applies a stopped sender's deletions", async (t) => {
   const { from, to, sharer, receiver, has } = await scene(t, { a: 'a', b: 'b' })
   const [input, { peer, share }] = [await sharer(), await receiver()]
   await has({ a: 'a', b: 'b' })
@@ -178,7 +178,7 @@ t.test('an output that opens on a running peer applies the deletions of an ended
   t.strictSame(await filesOf(to), { b: 'b' })
 })
 
-t.test('a subfolder that is empty at the start keeps its copies until it has shown them or is removed', async (t) => {
+t.test('keeps copies from a subdirectory that is empty at startup, and deletes them when it is removed', async (t) => {
   const { from, put, sharer, receiver, has, errors, removed } = await scene(t, { top: '', old: '' })
   for (const name of ['filled/deep', 'removed']) mkdirSync(join(from, name), { recursive: true })
   const kept = { 'filled/deep/x': '', 'filled/y': '', 'removed/x': '' }
@@ -200,7 +200,7 @@ t.test('a subfolder that is empty at the start keeps its copies until it has sho
   await has({ top: '' })
 })
 
-t.test('copies stay when a peer that syncs hands over its files', async (t) => {
+t.test('keeps copies when a FileSync peer hands off its files', async (t) => {
   const { from, put, syncer, receiver, has, removed } = await scene(t, { a: 'a' })
   const other = await emptyFolder(t)
   await receiver()
@@ -216,7 +216,7 @@ t.test('copies stay when a peer that syncs hands over its files', async (t) => {
 })
 
 for (const { version, commit } of besideReleases) {
-  t.test(`shares with and receives from release ${version}`, async (t) => {
+  t.test(`sends files to and receives files from release ${version}`, async (t) => {
     const built = join(await releasedPackage(commit), 'dist/lib')
     const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library
     const { from, to, put, sharer, receiver, has, removed, errors, endAll } = await scene(t, { a: 'a', b: 'b' })

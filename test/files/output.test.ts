@@ -25,7 +25,7 @@ async function writing(t: Test, options: FileOutputOptions = {}, before?: (a: Lo
 
 const file = (text: string, time = 1) => ({ data: Buffer.from(text, 'latin1'), time })
 
-t.test('writes shared files, old and new, and removes deleted ones', async (t) => {
+t.test('writes existing and new files, and removes deleted ones', async (t) => {
   const { a, folder } = await writing(t, {}, (a) => a.set('file:before', file('1')))
   t.strictSame(await filesOf(folder), { before: '1' })
   a.set('file:deep/ü', file('\xff\0\x80'))
@@ -38,7 +38,7 @@ t.test('writes shared files, old and new, and removes deleted ones', async (t) =
   await until(async () => (await readdir(folder)).join() === 'empty')
 })
 
-t.test('writes nothing outside its folder', async (t) => {
+t.test('never writes outside its directory', async (t) => {
   const evil = [
     '../out',
     '../../etc/x',
@@ -82,7 +82,7 @@ t.test('ignores values that are not file records', async (t) => {
   t.strictSame(errors, [])
 })
 
-t.test('refuses a large file and keeps the old version', async (t) => {
+t.test('rejects a file that exceeds a size limit, and keeps the old version', async (t) => {
   const { a, folder, errors } = await writing(t, { maxFileSize: 10, maxTotalSize: 15 })
   a.set('file:a', file('0123456789'))
   await until(async () => 'a' in (await filesOf(folder)))
@@ -94,7 +94,7 @@ t.test('refuses a large file and keeps the old version', async (t) => {
   t.strictSame(await filesOf(folder), { a: '0123456789' })
 })
 
-t.test('the later of two files with one name stays until it is deleted', async (t) => {
+t.test('uses the newer of two files with the same name until that one is deleted', async (t) => {
   const { a, b, folder } = await writing(t)
   b.set('file:x', file('newer', 20))
   await until(async () => (await filesOf(folder))['x'] === 'newer')
@@ -108,7 +108,7 @@ t.test('the later of two files with one name stays until it is deleted', async (
   await until(async () => !('x' in (await filesOf(folder))))
 })
 
-t.test('sets and removes the execute permission', { skip: isWindows }, async (t) => {
+t.test('sets and clears the executable bit', { skip: isWindows }, async (t) => {
   const { a, folder } = await writing(t)
   const isProgram = async (): Promise<boolean> => ((await stat(join(folder, 'x'))).mode & 0o111) !== 0
   a.set('file:x', { ...file('x'), executable: true })
@@ -121,7 +121,7 @@ t.test('sets and removes the execute permission', { skip: isWindows }, async (t)
   await until(async () => !(await isProgram()))
 })
 
-t.test('writes the files of each peer to a subfolder with `peerSubdirectory`', async (t) => {
+t.test("writes each peer's files to a separate subdirectory with peerSubdirectory", async (t) => {
   const { a, b, folder } = await writing(t, { peerSubdirectory: true })
   a.set('file:x', file('of a', 10))
   b.set('file:x', file('of b', 20))
@@ -142,7 +142,7 @@ t.test('removes only files that it has written', async (t) => {
   t.strictSame(await filesOf(folder), { mine: 'mine' })
 })
 
-t.test('replaces a file by a folder and the reverse, in either order of the changes', async (t) => {
+t.test('replaces a file with a directory and vice versa, even if the deletion arrives last', async (t) => {
   const { a, folder } = await writing(t)
   a.set('file:x', file('file'))
   await until(async () => 'x' in (await filesOf(folder)))
@@ -155,7 +155,7 @@ t.test('replaces a file by a folder and the reverse, in either order of the chan
   t.strictSame(await filesOf(folder), { x: 'file again' })
 })
 
-t.test('keeps the files of a dead peer, and does not write its own', async (t) => {
+t.test("keeps a dead peer's files, and doesn't write files published by its own peer", async (t) => {
   const { a, reader, peers, folder } = await writing(t)
   a.set('file:x', file('x'))
   reader.set('file:own', file('own'))
@@ -165,7 +165,7 @@ t.test('keeps the files of a dead peer, and does not write its own', async (t) =
   t.strictSame(await filesOf(folder), { x: 'x' })
 })
 
-t.test('writes nothing after it was closed', async (t) => {
+t.test('writes nothing after close()', async (t) => {
   const { a, reader, output, folder } = await writing(t)
   await output.close()
   a.set('file:x', file('x'))
@@ -175,7 +175,7 @@ t.test('writes nothing after it was closed', async (t) => {
   t.strictSame(reader.eventNames(), [])
 })
 
-t.test('close writes the files that have arrived', async (t) => {
+t.test('close() writes the files that have already been received', async (t) => {
   const { a, output, folder } = await writing(t)
   for (const name of ['x', 'y', 'z']) a.set(`file:${name}`, file(name))
   await new Promise(setImmediate)
@@ -183,24 +183,28 @@ t.test('close writes the files that have arrived', async (t) => {
   t.strictSame(await filesOf(folder), { x: 'x', y: 'y', z: 'z' })
 })
 
-t.test('writes a mode, and keeps that of a replaced file', { skip: isWindows }, async (t) => {
-  const { a, folder } = await writing(t)
-  const modeOf = async (name: string, text: string): Promise<number> => {
-    await until(async () => (await filesOf(folder))[name] === text)
-    return (await stat(join(folder, name))).mode & 0o7777
-  }
-  a.set('file:key', { ...file('1'), mode: 0o600 })
-  a.set('file:wide', { ...file('1'), mode: 0o6777 })
-  a.set('file:local', file('1'))
-  t.equal(await modeOf('key', '1'), 0o600)
-  t.equal((await modeOf('wide', '1')) & ~0o755, 0, 'no other user can write a copy')
-  await modeOf('local', '1')
-  await chmod(join(folder, 'local'), 0o640)
-  a.set('file:local', file('2', 2))
-  t.equal(await modeOf('local', '2'), 0o640)
-})
+t.test(
+  'applies a published mode, and otherwise keeps the mode of the file it replaces',
+  { skip: isWindows },
+  async (t) => {
+    const { a, folder } = await writing(t)
+    const modeOf = async (name: string, text: string): Promise<number> => {
+      await until(async () => (await filesOf(folder))[name] === text)
+      return (await stat(join(folder, name))).mode & 0o7777
+    }
+    a.set('file:key', { ...file('1'), mode: 0o600 })
+    a.set('file:wide', { ...file('1'), mode: 0o6777 })
+    a.set('file:local', file('1'))
+    t.equal(await modeOf('key', '1'), 0o600)
+    t.equal((await modeOf('wide', '1')) & ~0o755, 0, 'no other user can write a copy')
+    await modeOf('local', '1')
+    await chmod(join(folder, 'local'), 0o640)
+    a.set('file:local', file('2', 2))
+    t.equal(await modeOf('local', '2'), 0o640)
+  },
+)
 
-t.test('keeps and reports a deleted file that the user has changed', async (t) => {
+t.test('keeps and reports a locally edited copy when the original is deleted', async (t) => {
   const { a, folder, errors } = await writing(t, {}, (a) => a.set('file:x', file('x')))
   await writeFile(join(folder, 'x'), 'mine')
   a.delete('file:x')
@@ -208,7 +212,7 @@ t.test('keeps and reports a deleted file that the user has changed', async (t) =
   t.strictSame([await filesOf(folder), errors], [{ x: 'mine' }, ['ERR_DENIED']])
 })
 
-t.test('makes its folder again, and repeats a failed write without a second report', async (t) => {
+t.test('recreates its directory, and retries a failed write without reporting it again', async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   t.teardown(() => clock.restore())
   const { a, folder, errors } = await writing(t, {}, (_, folder) => symlink('none', join(folder, 'x')))
@@ -223,7 +227,7 @@ t.test('makes its folder again, and repeats a failed write without a second repo
   t.strictSame(errors, ['ERR_DENIED'])
 })
 
-t.test('after a restart, removes what a peer without a listing has not shared for half a minute', async (t) => {
+t.test('after a restart, waits 30 seconds to remove stale copies if the sender has no file listing', async (t) => {
   const { a, reader, output, folder } = await writing(t, {}, (a) => ['x', 'y'].map((n) => a.set(`file:${n}`, file(n))))
   await output.close()
   a.delete('file:x')
@@ -247,7 +251,7 @@ const replacements: Record<string, (folder: string) => Promise<unknown>> = {
   },
 }
 for (const [how, replace] of Object.entries(replacements)) {
-  t.test(`writes all files again at the next change after its folder was ${how}`, async (t) => {
+  t.test(`rewrites all files on the next change after its directory was ${how}`, async (t) => {
     const { a, folder, errors } = await writing(t, {}, (a) => a.set('file:old', file('1')))
     await replace(folder)
     a.set('file:sub/new', file('2'))

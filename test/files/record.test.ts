@@ -5,7 +5,7 @@ import { holds } from '../fixtures/holds.js'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
-t.test('accepts bytes, text and deletions as records, and nothing else', async (t) => {
+t.test('accepts only bytes, strings and deletions as records', async (t) => {
   t.strictSame(parseRecord({ data: bytes('x'), time: 5 }), { data: bytes('x'), time: 5 })
   t.strictSame(parseRecord({ data: 'ü' }), { data: bytes('ü'), time: 0 }, 'a value set by hand need not have a time')
   t.strictSame(parseRecord({ deleted: true, time: 5 }), { deleted: true, time: 5 })
@@ -16,7 +16,7 @@ t.test('accepts bytes, text and deletions as records, and nothing else', async (
     t.equal(parseRecord(value), undefined, JSON.stringify(value))
 })
 
-t.test('the later version wins, and at the same time a file wins over its deletion', async (t) => {
+t.test('the later version wins, and a file wins over a deletion with the same timestamp', async (t) => {
   const older: FileRecord = { data: bytes('b'), time: 1 }
   const newer: FileRecord = { data: bytes('a'), time: 2 }
   t.equal(newestRecord([older, newer]), newer)
@@ -27,7 +27,7 @@ t.test('the later version wins, and at the same time a file wins over its deleti
   t.notOk(hasVersion(undefined, versionOf(older)))
 })
 
-t.test('the same version wins in any order of arrival', async (t) => {
+t.test('the same version wins regardless of arrival order', async (t) => {
   const record = fc.record({ data: fc.uint8Array({ maxLength: 2 }), time: fc.integer({ min: 0, max: 2 }) })
   const some = fc.array(record, { minLength: 1, maxLength: 8 })
   holds(

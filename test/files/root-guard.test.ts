@@ -81,15 +81,19 @@ for (const [kind, birthOf] of [
     t.same([...withdrawn], [])
   })
 
-  t.test(`if the birthtime is ${kind}, a mirror that touches the directory deletes files`, onLinux, async (t) => {
-    const { folder, other } = await synced(t, birthOf)
-    rmSync(join(folder, 'x'))
-    utimesSync(folder, 1, 1)
-    await t.resolves(has(other, { y: 'y', z: 'z' }))
-  })
+  t.test(
+    `if the birthtime is ${kind}, still syncs a deletion when the directory is also touched`,
+    onLinux,
+    async (t) => {
+      const { folder, other } = await synced(t, birthOf)
+      rmSync(join(folder, 'x'))
+      utimesSync(folder, 1, 1)
+      await t.resolves(has(other, { y: 'y', z: 'z' }))
+    },
+  )
 }
 
-t.test('deletions in a directory that rejects the probe are synced', onLinux, async (t) => {
+t.test("syncs deletions even if the probe file can't be written", onLinux, async (t) => {
   const { folder, sandbox, handled, withdrawn } = await synced(t)
   for (const name of Object.keys(files)) rmSync(join(folder, name))
   utimesSync(folder, 1, 1)
@@ -99,7 +103,7 @@ t.test('deletions in a directory that rejects the probe are synced', onLinux, as
   t.same([...withdrawn].sort(), Object.keys(files))
 })
 
-t.test('no probe file appears while no file is missing', onLinux, async (t) => {
+t.test('creates no probe file unless a file is missing', onLinux, async (t) => {
   const { folder, other } = await synced(t)
   const names: string[] = []
   const watcher = watch(folder, (_, name) => names.push(String(name)))

@@ -39,7 +39,7 @@ interface History {
   deletions: number
 }
 
-t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout }, async (t) => {
+t.test(`every write and deletion is replicated or reported, with seed ${seed}`, { timeout }, async (t) => {
   const random = seededRandom(seed)
   const hub = await new Telepathine(0).start().ready()
   t.teardown(() => hub.stop())

@@ -17,7 +17,7 @@ async function cluster(): Promise<Telepathine[]> {
   return peers
 }
 
-t.test('other peers write a shared folder and its changes byte for byte', async (t) => {
+t.test('replicates a directory and its changes to other peers byte for byte', async (t) => {
   const peers = await cluster()
   const source = await emptyFolder(t)
   const all = Buffer.from(Array.from({ length: 100_000 }, (_, i) => (i * 31) % 251))
@@ -47,7 +47,7 @@ t.test('other peers write a shared folder and its changes byte for byte', async 
   for (const peer of peers) await peer.stop()
 })
 
-t.test('folders stay equal when the sharing peer leaves and returns', async (t) => {
+t.test('directories stay in sync when the publishing peer leaves and returns', async (t) => {
   const peers = await cluster()
   const [first, second, third] = peers as [Telepathine, Telepathine, Telepathine]
   const folders = [await emptyFolder(t), await emptyFolder(t), await emptyFolder(t)] as const
@@ -69,7 +69,7 @@ t.test('folders stay equal when the sharing peer leaves and returns', async (t) 
   for (const peer of [first, second, again]) await peer.stop()
 })
 
-t.test('changes during a stop are shared after the next start, or reported by close', async (t) => {
+t.test('publishes changes made while the peer is stopped after it restarts, or reports them on close()', async (t) => {
   const peers = await cluster()
   const [first, second] = peers as [Telepathine, Telepathine]
   const [source, target] = [await emptyFolder(t), await emptyFolder(t)]

@@ -47,7 +47,7 @@ async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ 
 }
 
 for (const kind of ['FileSync', 'FileOutput']) {
-  t.test(`the trash of ${kind} takes at most half of the room, and gives that to a large file`, options, async (t) => {
+  t.test(`${kind} limits its trash to half the free space, and evicts it to fit large files`, options, async (t) => {
     const { result, warnings } = await onSmallVolume(
       t,
       kind,
@@ -60,7 +60,7 @@ for (const kind of ['FileSync', 'FileOutput']) {
     t.match(warnings, /drops last copies early/)
   })
 
-  t.test(`${kind} applies a deletion on a full disk, and warns that it has kept no copy`, options, async (t) => {
+  t.test(`${kind} applies a deletion on a full disk, and warns that it kept no copy`, options, async (t) => {
     const program = `await add('large', 900); fill(); await remove('large'); return freeKB() > 800`
     const { result, warnings } = await onSmallVolume(t, kind, program)
     t.equal(result, true)
@@ -68,11 +68,14 @@ for (const kind of ['FileSync', 'FileOutput']) {
   })
 }
 
-t.test('FileSync removes an unshared edit only with a copy, which stays on a full disk', options, async (t) => {
-  const { result } = await onSmallVolume(
-    t,
-    'FileSync',
-    `await add('notes', 1)
+t.test(
+  "FileSync deletes an unsynced edit only after saving a copy, which a full disk doesn't evict",
+  options,
+  async (t) => {
+    const { result } = await onSmallVolume(
+      t,
+      'FileSync',
+      `await add('notes', 1)
     await receiver.close()
     const edit = randomBytes(500_000)
     writeFileSync('volume/site/notes', edit)
@@ -89,6 +92,7 @@ t.test('FileSync removes an unshared edit only with a copy, which stays on a ful
     for (const part of [1, 2, 3, 4]) await add('large' + part, 880)
     const copies = kept(/conflicts\\//).map((path) => readFileSync('volume/state/' + path).equals(edit))
     return { stays, fragments, copies }`,
-  )
-  t.strictSame(result, { stays: true, fragments: 0, copies: [true] })
-})
+    )
+    t.strictSame(result, { stays: true, fragments: 0, copies: [true] })
+  },
+)

@@ -23,7 +23,7 @@ async function fixture(t: Test) {
   return { folder, root, outside }
 }
 
-t.test('writes and reads files with their times', async (t) => {
+t.test('writes and reads files with their modification times', async (t) => {
   const { folder, root } = await fixture(t)
   const all = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
   const time = 1_700_000_000_123
@@ -39,7 +39,7 @@ t.test('writes and reads files with their times', async (t) => {
   )
 })
 
-t.test('keeps every millisecond of a time', async (t) => {
+t.test('preserves modification times to the millisecond', async (t) => {
   const { folder } = await fixture(t)
   for (let time = 1_700_000_000_000; time < 1_700_000_000_050; time++) {
     await folder.write('a', bytes('a'), time)
@@ -49,7 +49,7 @@ t.test('keeps every millisecond of a time', async (t) => {
   }
 })
 
-t.test('replaces a file atomically: a reader of the old one reads it to the end', async (t) => {
+t.test('replaces a file atomically instead of overwriting it in place', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('old'), 1)
   const before = (await stat(join(root, 'a'))).ino
@@ -58,7 +58,7 @@ t.test('replaces a file atomically: a reader of the old one reads it to the end'
   t.equal(await readFile(join(root, 'a'), 'latin1'), 'new')
 })
 
-t.test('leaves a file alone that has changed since it was read', async (t) => {
+t.test("doesn't overwrite a file that has changed since it was read", async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('as read'), 1_000)
   const readTime = await folder.getModifiedTime('a')
@@ -71,7 +71,7 @@ t.test('leaves a file alone that has changed since it was read', async (t) => {
   t.strictSame(await readdir(root), ['a'], 'and leaves no partial file')
 })
 
-t.test('keeps an edit that comes before any asynchronous step of a write or a removal', async (t) => {
+t.test('keeps an edit made before any async step of a write or removal', async (t) => {
   const { folder, root } = await fixture(t)
   const expected = { time: 1_000 }
   const changes = [() => folder.write('a', bytes('remote'), 2_000, { expected }), () => folder.remove('a', expected)]
@@ -96,7 +96,7 @@ t.test('keeps an edit that comes before any asynchronous step of a write or a re
   }
 })
 
-t.test('writes nothing for an invalid name', async (t) => {
+t.test('rejects invalid names without writing anything', async (t) => {
   const { folder, root } = await fixture(t)
   for (const name of ['../outside/x', '/tmp/x', 'C:/x', 'a\0', 'a/../../outside/x', 'nul', '']) {
     await t.rejects(folder.write(name, bytes('x'), 1), { code: 'ERR_KEY' }, JSON.stringify(name))
@@ -106,7 +106,7 @@ t.test('writes nothing for an invalid name', async (t) => {
   t.strictSame(await filesOf(join(root, '..')), {})
 })
 
-t.test('does not follow links inside the folder', async (t) => {
+t.test("doesn't follow symlinks inside the directory", async (t) => {
   const { folder, root, outside } = await fixture(t)
   await writeFile(join(outside, 'secret'), 'secret')
   await symlink(outside, join(root, 'link'))
@@ -121,7 +121,7 @@ t.test('does not follow links inside the folder', async (t) => {
   t.strictSame((await readdir(root)).sort(), ['dangling', 'file', 'link'], 'nor does it replace one')
 })
 
-t.test('resolves a folder that is itself a link', async (t) => {
+t.test('resolves a root directory that is itself a symlink', async (t) => {
   const { outside, root } = await fixture(t)
   await symlink(outside, join(root, 'link'))
   const folder = await SharedDirectory.open(join(root, 'link'), limits)
@@ -129,7 +129,7 @@ t.test('resolves a folder that is itself a link', async (t) => {
   t.strictSame(await filesOf(outside), { 'a/b': 'x' })
 })
 
-t.test('replaces a folder by a file only if it is empty, and the reverse only without loss', async (t) => {
+t.test('replaces a directory with a file, or vice versa, only if no file would be lost', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('a'), 1)
   await t.rejects(folder.write('a/b', bytes('b'), 1), { code: 'ERR_DENIED', message: /file "a" is in the way/ })
@@ -144,7 +144,7 @@ t.test('replaces a folder by a file only if it is empty, and the reverse only wi
   t.strictSame(await filesOf(root), { a: 'a' }, 'an empty folder gives way')
 })
 
-t.test('removes folders that become empty, and no others', async (t) => {
+t.test('removes only the directories that a deletion leaves empty', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a/b/c', bytes('c'), 1)
   await folder.write('a/d', bytes('d'), 1)
@@ -155,7 +155,7 @@ t.test('removes folders that become empty, and no others', async (t) => {
   t.equal(await folder.remove('a/d'), false)
 })
 
-t.test('refuses a file above its limit or above the limit of the sum', async (t) => {
+t.test('rejects a file that exceeds maxFileSize or maxTotalSize', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', Buffer.alloc(1_000), 1)
   await t.rejects(folder.write('a', Buffer.alloc(1_001), 2), { code: 'ERR_TOO_LARGE' })
@@ -170,7 +170,7 @@ t.test('refuses a file above its limit or above the limit of the sum', async (t)
   await t.rejects(folder.read('huge'), { code: 'ERR_TOO_LARGE' })
 })
 
-t.test('ignores a pipe without blocking on it', { skip: isWindows }, async (t) => {
+t.test('ignores a named pipe without blocking on it', { skip: isWindows }, async (t) => {
   const { folder, root } = await fixture(t)
   execFileSync('mkfifo', [join(root, 'pipe')])
   await mkdir(join(root, 'dir'))
@@ -180,14 +180,14 @@ t.test('ignores a pipe without blocking on it', { skip: isWindows }, async (t) =
   await t.rejects(folder.write('pipe', bytes('x'), 1), { code: 'ERR_DENIED' })
 })
 
-t.test('reports that the folder itself is missing', async (t) => {
+t.test('mustExist() rejects if the root directory is missing', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.assertExists()
   await rm(root, { recursive: true })
   await t.rejects(folder.assertExists(), { code: 'ENOENT' })
 })
 
-t.test('overlapping writes keep the total limit, and a failed write does not count', async (t) => {
+t.test("enforces maxTotalSize for concurrent writes, and doesn't count failed writes", async (t) => {
   const { folder, root } = await fixture(t)
   await mkdir(join(root, 'taken/full'), { recursive: true })
   await symlink('.', join(root, 'taken/full/link'))
@@ -196,7 +196,7 @@ t.test('overlapping writes keep the total limit, and a failed write does not cou
   t.equal(Object.keys(await filesOf(root)).length, 10)
 })
 
-t.test('removes the unfinished file of a process that was killed a moment ago, after a minute', async (t) => {
+t.test('removes a recent partial file from a killed process after a minute', async (t) => {
   const { folder, root } = await fixture(t)
   await writeFile(join(root, '.telepathine-partial-123456789012'), 'half')
   const clock = useFakeTimers({ now: Date.now(), toFake: ['setTimeout', 'Date'] })
@@ -207,7 +207,7 @@ t.test('removes the unfinished file of a process that was killed a moment ago, a
   await until(async () => (await readdir(root)).length === 0)
 })
 
-t.test('keeps an edit that comes between the last check of a file and its removal', async (t) => {
+t.test("keeps an edit made between a file's last check and its removal", async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('a'), 1_000)
   const { lstatSync } = fs
@@ -226,7 +226,7 @@ t.test('keeps an edit that comes between the last check of a file and its remova
   t.strictSame(await filesOf(root), { a: 'edit' })
 })
 
-t.test('folders of the user stay after a removal, and give way to a file if they hold none', async (t) => {
+t.test('keeps user-created directories after a removal, but lets a file replace them if empty', async (t) => {
   const { folder, root } = await fixture(t)
   await mkdir(join(root, 'user/inner'), { recursive: true })
   for (const name of ['user/inner/made/x', 'swapped/x']) await folder.write(name, bytes('x'), 1)
@@ -239,7 +239,7 @@ t.test('folders of the user stay after a removal, and give way to a file if they
   t.strictSame(await filesOf(root), { user: 'file' })
 })
 
-t.test('a file that changes while it is kept is kept again, and one that cannot be kept stays', async (t) => {
+t.test('backs up a file again if it changes during the backup, and leaves it if the backup fails', async (t) => {
   const [root, kept] = [await emptyFolder(t), [] as string[]]
   const folder = await SharedDirectory.open(root, limits, {
     retryIfDiskFull: (_, write) => write(),

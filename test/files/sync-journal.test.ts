@@ -11,7 +11,7 @@ const open = (state: string) =>
   SyncJournal.open<{ n: number }>('/some/folder', 'test', state, ({ n }) => n !== undefined)
 const fileIn = async (state: string) => join(state, (await readdir(state))[0] as string)
 
-t.test('keeps its entries in a file of bounded size, also after a cut line', async (t) => {
+t.test('persists entries in a file of bounded size, and recovers from a truncated line', async (t) => {
   const state = await emptyFolder(t)
   const journal = await open(state)
   await journal.set('gone', { n: 0 })
@@ -30,7 +30,7 @@ t.test('keeps its entries in a file of bounded size, also after a cut line', asy
   )
 })
 
-t.test('reads format 1, and refuses a later one', async (t) => {
+t.test('reads format 1 and rejects newer formats', async (t) => {
   const state = await emptyFolder(t)
   await (await open(state)).set('a', { n: 1 })
   const file = await fileIn(state)
@@ -40,7 +40,7 @@ t.test('reads format 1, and refuses a later one', async (t) => {
   await t.rejects(open(state), { code: 'ERR_OPTION', message: /must have format 1, got 2/ })
 })
 
-t.test('works in memory after one warning if it cannot be stored', async (t) => {
+t.test("warns once and falls back to memory if the journal can't be stored", async (t) => {
   const state = join(await emptyFolder(t), 'file')
   await writeFile(state, '')
   const warnings = await warningsOf(async () => {
@@ -51,7 +51,7 @@ t.test('works in memory after one warning if it cannot be stored', async (t) => 
   t.match(warnings, { length: 1, 0: /stateDirectory/ })
 })
 
-t.test('removes old journals of missing folders, and nothing else', async (t) => {
+t.test('removes only old journals whose directory no longer exists', async (t) => {
   const state = await emptyFolder(t)
   const [gone, there, young] = ['a', 'b', 'c'].map((letter) => journalPrefix + letter) as [string, string, string]
   for (const name of [gone, there, young, 'notes']) {
@@ -62,7 +62,7 @@ t.test('removes old journals of missing folders, and nothing else', async (t) =>
   t.strictSame((await readdir(state)).sort(), [there, young, 'notes'])
 })
 
-t.test('stores overlapping changes, and all entries again after its file was removed', async (t) => {
+t.test('persists concurrent changes, and rewrites all entries if its file is deleted', async (t) => {
   const state = await emptyFolder(t)
   const journal = await open(state)
   await Promise.all(['a', 'b', 'c'].map((name, n) => journal.set(name, { n })))
@@ -80,7 +80,7 @@ t.test('stores overlapping changes, and all entries again after its file was rem
   t.strictSame([...(await open(state)).entries.keys()], ['b', 'c', 'd'])
 })
 
-t.test('stays out of the working directory if HOME is empty', { skip: isWindows }, async (t) => {
+t.test("doesn't fall back to the working directory if HOME is empty", { skip: isWindows }, async (t) => {
   const { HOME = '', XDG_STATE_HOME } = process.env
   t.teardown(() => void Object.assign(process.env, { HOME, XDG_STATE_HOME }))
   Object.assign(process.env, { HOME: '', XDG_STATE_HOME: '' })

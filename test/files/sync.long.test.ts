@@ -24,12 +24,12 @@ async function requestsPerFile(t: Test, count: number): Promise<number> {
 
 t.setTimeout(fileMs)
 
-t.test('the work for a file does not grow with its folder', async (t) => {
+t.test("file system requests per file don't grow with the size of the directory", async (t) => {
   const [few, many] = [await requestsPerFile(t, 20), await requestsPerFile(t, 200)]
   t.ok(many < 1.5 * few, `${many} requests for each of 200 files, ${few} for each of 20`)
 })
 
-t.test('a change arrives although the system has dropped its event', async (t) => {
+t.test('detects a change even if the operating system dropped its event', async (t) => {
   const folder = await emptyFolder(t)
   const peer = new Peers().add('a')
   const input = await new FileInput(peer.peer, folder, { settleMS: 20 }).ready()

@@ -109,7 +109,7 @@ function sharers(sides: readonly Side[], name: string): string[] {
   return sides.filter((side) => side.peer.keys().includes(`file:${name}`)).map((side) => side.name)
 }
 
-t.test('a change reaches all folders, and one peer shares it', async (t) => {
+t.test('a change reaches every directory, and only one peer publishes it', async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   const [a, b, c] = sides
@@ -123,7 +123,7 @@ t.test('a change reaches all folders, and one peer shares it', async (t) => {
   await allHave(sides, {})
 })
 
-t.test('received files are not shared again', async (t) => {
+t.test("doesn't republish received files", async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   for (let i = 0; i < 5; i++) {
@@ -133,7 +133,7 @@ t.test('received files are not shared again', async (t) => {
   t.strictSame(await shareCounts(sides), [5, 0, 0])
 })
 
-t.test('one of two simultaneous changes wins on all peers', async (t) => {
+t.test('all peers converge on the same winner after concurrent changes', async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   for (let round = 0; round < 3; round++) {
@@ -146,7 +146,7 @@ t.test('one of two simultaneous changes wins on all peers', async (t) => {
   await until(() => sharers(sides, 'x').length === 1)
 })
 
-t.test('merges separate folders, with the newer version of each file', async (t) => {
+t.test('merges existing directories, keeping the newer version of each file', async (t) => {
   const peers = new Peers()
   const filled = (files: Record<string, [text: string, time: number]>) => (folder: string) => {
     for (const [name, [text, time]] of Object.entries(files)) {
@@ -198,7 +198,7 @@ t.test('a new peer receives all files, including those of a dead peer', async (t
   await allHave([b, c, d], { x: 'x' })
 })
 
-t.test('copying an old file over a newer one counts as the later change', async (t) => {
+t.test('treats replacing a file with an older one as a new change', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'new')
@@ -210,7 +210,7 @@ t.test('copying an old file over a newer one counts as the later change', async 
   await allHave([a, b], { x: 'from the backup' })
 })
 
-t.test('a remote change does not damage a file that is being written', async (t) => {
+t.test("a remote change doesn't corrupt a file that is being written", async (t) => {
   const withoutTime = stoppableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
@@ -232,7 +232,7 @@ t.test('a remote change does not damage a file that is being written', async (t)
   )
 })
 
-t.test('a truncated file with its old time does not count as complete', async (t) => {
+t.test("doesn't publish a truncated file that still has its old modification time", async (t) => {
   const withoutTime = stoppableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
@@ -258,7 +258,7 @@ t.test('a truncated file with its old time does not count as complete', async (t
   t.match(await filesOf(b.folder), { x: 'whole again' })
 })
 
-t.test('syncs the execute permission on its own', { skip: isWindows }, async (t) => {
+t.test('syncs a change to the executable bit even if the contents are unchanged', { skip: isWindows }, async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   const [a, b, c] = sides
@@ -282,7 +282,7 @@ t.test('syncs the execute permission on its own', { skip: isWindows }, async (t)
 })
 
 for (const { version, commit } of earlierReleases) {
-  long(`syncs with release ${version}, and keeps the execute permission`, async (t) => {
+  long(`syncs with release ${version} and preserves the executable bit`, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const before = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -308,7 +308,7 @@ for (const { version, commit } of earlierReleases) {
   })
 }
 
-t.test('forgets a deletion after the configured time', async (t) => {
+t.test('a deletion record expires after one day by default', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -323,7 +323,7 @@ t.test('forgets a deletion after the configured time', async (t) => {
   t.equal(record?.expiresAt, time + 24 * 3_600_000)
 })
 
-t.test('a missing folder deletes nothing on other peers', async (t) => {
+t.test('a missing directory deletes nothing on other peers', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -335,7 +335,7 @@ t.test('a missing folder deletes nothing on other peers', async (t) => {
   t.strictSame(await filesOf(b.folder), { x: 'x', marker: '' })
 })
 
-t.test('refuses large files and names that lead out of the folder', async (t) => {
+t.test('rejects oversized files and names that escape the directory', async (t) => {
   const peers = new Peers()
   const evil = peers.add('evil')
   const a = await side(t, peers, 'a', undefined, { maxFileSize: 10 })
@@ -349,7 +349,7 @@ t.test('refuses large files and names that lead out of the folder', async (t) =>
   t.notOk(a.peer.keys().includes('file:large here'))
 })
 
-t.test('a change and a deletion just before close reach the others, and stay', async (t) => {
+t.test('syncs a change and a deletion made just before close(), and keeps them after reopening', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -362,7 +362,7 @@ t.test('a change and a deletion just before close reach the others, and stay', a
   await allHave([await begin(t, peers, 'a', a.folder), b], { y: 'y' })
 })
 
-t.test('a deletion outlasts a restart while the other peer is away', async (t) => {
+t.test('a deletion survives a restart while the other peer is offline', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -375,7 +375,7 @@ t.test('a deletion outlasts a restart while the other peer is away', async (t) =
   await allHave(sides, {})
 })
 
-t.test('a replaced folder gets the files again, and its changes are shared', async (t) => {
+t.test('restores the files in a replaced directory, and keeps publishing its changes', async (t) => {
   const withoutTime = stoppableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
@@ -390,7 +390,7 @@ t.test('a replaced folder gets the files again, and its changes are shared', asy
   t.ok(b.errors.includes('ERR_STOPPED'), 'and the restored file is reported')
 })
 
-t.test('the first peer by name gets the files that it lacks', async (t) => {
+t.test('a joining peer receives missing files even if its name sorts first', async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   const steps = setInterval(() => clock.tick(100), 2)
   t.teardown(() => {
@@ -407,7 +407,7 @@ t.test('the first peer by name gets the files that it lacks', async (t) => {
   await allHave([await side(t, peers, 'a')], { x: 'x' })
 })
 
-t.test('syncs a restricted mode and its changes', { skip: isWindows }, async (t) => {
+t.test('syncs a restrictive file mode and changes to it', { skip: isWindows }, async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b')] as const
   const [a, b] = sides
@@ -422,7 +422,7 @@ t.test('syncs a restricted mode and its changes', { skip: isWindows }, async (t)
   await until(async () => (await modeIn(a)) === 0o644)
 })
 
-t.test('restores and reports a file that vanished while nothing synced its folder', async (t) => {
+t.test("restores and reports a file that was deleted while FileSync wasn't running", async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -434,7 +434,7 @@ t.test('restores and reports a file that vanished while nothing synced its folde
   t.strictSame(again.errors, ['ERR_STOPPED'])
 })
 
-t.test('a rollback during a restart wins over the version of the ended peer', async (t) => {
+t.test("a rollback made during a restart wins over the killed peer's version", async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'broken'))
   const record = a.peer.get('file:x')
@@ -448,7 +448,7 @@ t.test('a rollback during a restart wins over the version of the ended peer', as
   t.strictSame(await filesOf(again.folder), { x: 'good' })
 })
 
-t.test('a change on one side wins after a restart, whatever its modification time', async (t) => {
+t.test('a change on only one side wins after a restart, regardless of its modification time', async (t) => {
   const peers = new Peers()
   const unpack = (folder: string, text: string, time: number) => {
     writeFileSync(join(folder, 'x'), text)
@@ -470,7 +470,7 @@ t.test('a change on one side wins after a restart, whatever its modification tim
   t.strictSame([...a.errors, ...b.errors], [])
 })
 
-t.test('the loser of a conflict is kept and reported', async (t) => {
+t.test('keeps and reports the losing version in a conflict', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'base')
@@ -488,7 +488,7 @@ t.test('the loser of a conflict is kept and reported', async (t) => {
 })
 
 for (const { version, commit } of earlierReleases) {
-  long(`a folder goes from release ${version} and back without a conflict`, async (t) => {
+  long(`a directory can be upgraded from and downgraded to ${version} without a conflict`, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -513,7 +513,7 @@ for (const { version, commit } of earlierReleases) {
 }
 
 for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) {
-  long('an edit during the upgrade from 1.2.0 is no conflict', async (t) => {
+  long("an edit during an upgrade from 1.2.0 isn't a conflict", async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -529,7 +529,7 @@ for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) 
   })
 }
 
-t.test('a journal inside the folder is neither shared nor overwritten', async (t) => {
+t.test('a journal inside the synced directory is neither published nor overwritten', async (t) => {
   const peers = new Peers()
   const folder = await emptyFolder(t)
   const a = await begin(t, peers, 'a', folder, { stateDirectory: folder })
@@ -545,7 +545,7 @@ t.test('a journal inside the folder is neither shared nor overwritten', async (t
   t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
 })
 
-t.test('close does not put the last change behind files that the others already have', async (t) => {
+t.test('close() publishes the last change before files that other peers already have', async (t) => {
   const a = await side(t, new Peers(), 'a', (folder) => writeFileSync(join(folder, 'early'), '1'))
   await until(() => a.shared.length === 1)
   writeFileSync(join(a.folder, 'last'), '2')
@@ -557,7 +557,7 @@ t.test('close does not put the last change behind files that the others already 
   )
 })
 
-t.test('a deletion that waits in a backlog does not remove a later edit', async (t) => {
+t.test("a deletion delayed by backpressure doesn't remove a later edit", async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'old'))
   const other = peers.add('other')
@@ -618,7 +618,7 @@ for (const [kind, unseen] of [
   }
 }
 
-t.test('a file that becomes a link is reported, and is deleted only with the link', async (t) => {
+t.test('reports a file that becomes a symlink, and deletes its copies only when the link is removed', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'text'))
   const b = await side(t, peers, 'b')
@@ -638,43 +638,47 @@ for (const [when, first] of [
   ['unheard', 'chmod'],
   ['unheard', 'edit'],
 ]) {
-  t.test(`a restriction and an edit both spread, with the ${first} made ${when}`, { skip: isWindows }, async (t) => {
-    const peers = new Peers()
-    const a = await side(t, peers, 'a', (folder) => {
-      mkdirSync(join(folder, 'sub'))
-      writeFileSync(join(folder, 'sub/x'), 'old')
-    })
-    const b = await side(t, peers, 'b')
-    await allHave([b], { 'sub/x': 'old' })
-    const change = (kind: string | undefined, { folder }: Side): void => {
-      if (kind === 'edit') return writeFileSync(join(folder, 'sub/x'), 'new')
-      chmodSync(join(folder, 'sub/x'), 0o600)
-      chmodSync(join(folder, 'sub'), 0o700)
-    }
-    if (when === 'offline') await b.sync.close()
-    else for (const { peer } of [a, b]) peer.allPeers = () => []
-    for (const [kind, at] of [
-      [first, b],
-      [first === 'edit' ? 'chmod' : 'edit', a],
-    ] as const) {
-      const count = at.shared.length
-      change(kind, at)
-      if (!at.sync.closed) await until(() => at.shared.length > count)
-    }
-    if (when === 'offline') await begin(t, peers, 'b', b.folder)
-    for (const [{ peer }, other] of when === 'offline'
-      ? []
-      : ([
-          [a, 'b'],
-          [b, 'a'],
-        ] as const)) {
-      peer.allPeers = () => [other]
-      peer.emit('set', other, 'file:sub/x')
-    }
-    await allHave([a, b], { 'sub/x': 'new' })
-    const modesOf = ({ folder }: Side) => ['sub', 'sub/x'].map((name) => statSync(join(folder, name)).mode & 0o777)
-    await t.resolves(until(() => [a, b].every((each) => modesOf(each).join() === [0o700, 0o600].join())))
-  })
+  t.test(
+    `syncs both a stricter mode and a concurrent edit (${first} made while ${when})`,
+    { skip: isWindows },
+    async (t) => {
+      const peers = new Peers()
+      const a = await side(t, peers, 'a', (folder) => {
+        mkdirSync(join(folder, 'sub'))
+        writeFileSync(join(folder, 'sub/x'), 'old')
+      })
+      const b = await side(t, peers, 'b')
+      await allHave([b], { 'sub/x': 'old' })
+      const change = (kind: string | undefined, { folder }: Side): void => {
+        if (kind === 'edit') return writeFileSync(join(folder, 'sub/x'), 'new')
+        chmodSync(join(folder, 'sub/x'), 0o600)
+        chmodSync(join(folder, 'sub'), 0o700)
+      }
+      if (when === 'offline') await b.sync.close()
+      else for (const { peer } of [a, b]) peer.allPeers = () => []
+      for (const [kind, at] of [
+        [first, b],
+        [first === 'edit' ? 'chmod' : 'edit', a],
+      ] as const) {
+        const count = at.shared.length
+        change(kind, at)
+        if (!at.sync.closed) await until(() => at.shared.length > count)
+      }
+      if (when === 'offline') await begin(t, peers, 'b', b.folder)
+      for (const [{ peer }, other] of when === 'offline'
+        ? []
+        : ([
+            [a, 'b'],
+            [b, 'a'],
+          ] as const)) {
+        peer.allPeers = () => [other]
+        peer.emit('set', other, 'file:sub/x')
+      }
+      await allHave([a, b], { 'sub/x': 'new' })
+      const modesOf = ({ folder }: Side) => ['sub', 'sub/x'].map((name) => statSync(join(folder, name)).mode & 0o777)
+      await t.resolves(until(() => [a, b].every((each) => modesOf(each).join() === [0o700, 0o600].join())))
+    },
+  )
 }
 
 for (const at of ['', 'sub']) {
@@ -704,7 +708,7 @@ for (const at of ['', 'sub']) {
   }
 }
 
-t.test('a peer gets back a missing file that it shared before a restart that no other peer noticed', async (t) => {
+t.test('a peer recovers a missing file that it published, even if no other peer noticed its restart', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a')
   const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'text'))
@@ -718,7 +722,7 @@ t.test('a peer gets back a missing file that it shared before a restart that no 
   await t.resolves(allHave([a, b], { x: 'text' }))
 })
 
-t.test('a release with old times wins without a conflict, and its rollback wins with one', async (t) => {
+t.test('swapping in a directory with old timestamps wins, and swapping back wins with a conflict', async (t) => {
   const peers = new Peers()
   const unpack = (folder: string, text: string) => {
     writeFileSync(join(folder, 'x'), text)
@@ -737,7 +741,7 @@ t.test('a release with old times wins without a conflict, and its rollback wins 
   await until(() => b.errors.includes('ERR_DENIED'))
 })
 
-t.test("a restored backup wins, and another peer's later edit is kept", async (t) => {
+t.test("a restored backup wins, and another peer's later edit is kept in its trash", async (t) => {
   const stateDirectory = await emptyFolder(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b', undefined, { stateDirectory })]
@@ -758,26 +762,23 @@ t.test("a restored backup wins, and another peer's later edit is kept", async (t
 })
 
 for (const editor of ['a', 'b'] as const) {
-  t.test(
-    `a backup that is taken for a stale volume is reported with its copy, after an edit on ${editor}`,
-    async (t) => {
-      const [peers, backup] = [new Peers(), await emptyFolder(t)]
-      const unpack = (folder: string) => {
-        writeFileSync(join(folder, 'x'), 'good')
-        utimesSync(join(folder, 'x'), 1_000, 1_000)
-      }
-      unpack(backup)
-      const [a, b] = [await side(t, peers, 'a', unpack), await side(t, peers, 'b')]
-      await allHave([b], { x: 'good' })
-      writeFileSync(join({ a, b }[editor].folder, 'x'), 'bad')
-      await allHave([a, b], { x: 'bad' })
-      const reported = new Promise<NodeJS.ErrnoException>((resolve) =>
-        a.sync.on('error', (error: NodeJS.ErrnoException) => error.code === 'ERR_DENIED' && resolve(error)),
-      )
-      swap(a.folder, backup)
-      const error = await reported
-      t.match(error, { code: 'ERR_DENIED', message: /treated as outdated/ })
-      t.equal(readFileSync(error.path ?? '', 'utf8'), 'good')
-    },
-  )
+  t.test(`saves and reports a backup that is mistaken for a stale volume, after an edit on ${editor}`, async (t) => {
+    const [peers, backup] = [new Peers(), await emptyFolder(t)]
+    const unpack = (folder: string) => {
+      writeFileSync(join(folder, 'x'), 'good')
+      utimesSync(join(folder, 'x'), 1_000, 1_000)
+    }
+    unpack(backup)
+    const [a, b] = [await side(t, peers, 'a', unpack), await side(t, peers, 'b')]
+    await allHave([b], { x: 'good' })
+    writeFileSync(join({ a, b }[editor].folder, 'x'), 'bad')
+    await allHave([a, b], { x: 'bad' })
+    const reported = new Promise<NodeJS.ErrnoException>((resolve) =>
+      a.sync.on('error', (error: NodeJS.ErrnoException) => error.code === 'ERR_DENIED' && resolve(error)),
+    )
+    swap(a.folder, backup)
+    const error = await reported
+    t.match(error, { code: 'ERR_DENIED', message: /treated as outdated/ })
+    t.equal(readFileSync(error.path ?? '', 'utf8'), 'good')
+  })
 }

@@ -59,7 +59,7 @@ class Desk {
 
 t.setTimeout(fileMs)
 
-t.test(`each trash has all contents that the library replaced, with seed ${seed}`, async (t) => {
+t.test(`the trash contains every version that FileSync replaced, with seed ${seed}`, async (t) => {
   let state = seed * 7_919
   const below = (count: number): number => (state = (state * 48_271) % 2_147_483_647) % count
   const copy = (from: string, to: string) =>

@@ -31,7 +31,7 @@ async function fixture(t: Test, blocks = 1_000) {
   return { root, state, warnings, start, top: () => join(state, readdirSync(state)[0] ?? ''), ...(await start()) }
 }
 
-t.test('keeps each replaced or removed version in a private folder, unless the contents stay', async (t) => {
+t.test('keeps replaced and removed versions in a private directory, skipping unchanged contents', async (t) => {
   const { folder, write, state, top } = await fixture(t)
   await write('sub/x', '1', '1', '', '3')
   await folder.remove('sub/x')
@@ -39,7 +39,7 @@ t.test('keeps each replaced or removed version in a private folder, unless the c
   if (!isWindows) t.equal(statSync(top()).mode & 0o777, 0o700)
 })
 
-t.test('a copy is whole, and does not change with a hard link of its file', async (t) => {
+t.test("stores a complete copy that isn't affected by writes through a hard link", async (t) => {
   const { write, root, state } = await fixture(t)
   const text = 'abcdefg'.repeat(400_000)
   await write('x', text)
@@ -49,7 +49,7 @@ t.test('a copy is whole, and does not change with a hard link of its file', asyn
   t.ok((await trashed(state))[0] === `x=${text}`)
 })
 
-t.test('long and odd names stay apart, also after a restart', async (t) => {
+t.test('keeps long and unusual names distinct, even after a restart', async (t) => {
   const names = [
     `${'😀'.repeat(63)}a`,
     `${'😀'.repeat(63)}b`,
@@ -65,7 +65,7 @@ t.test('long and odd names stay apart, also after a restart', async (t) => {
   t.equal((await trashed(state)).map((copy) => copy.at(-1)).join(''), '22222')
 })
 
-t.test('older versions go before last copies, and a file above the bound displaces none', async (t) => {
+t.test("evicts older versions before a file's last copy, and evicts nothing for an oversized file", async (t) => {
   const { write, state, warnings, top } = await fixture(t, 3)
   await write('sub/quiet', '1', '2')
   await write('busy', '1', '2', '3', '4', '5')
@@ -78,7 +78,7 @@ t.test('older versions go before last copies, and a file above the bound displac
 })
 
 for (const units of [{ bsize: 2 ** 20, frsize: 4_096 }, { bsize: 4_096, frsize: 0 }, { bsize: 4_096 }]) {
-  t.test(`free space bounds the trash on a disk that reports ${JSON.stringify(units)}`, async (t) => {
+  t.test(`limits the trash to the free space on a disk that reports ${JSON.stringify(units)}`, async (t) => {
     const { write, state } = await fixture(t)
     const disk = { type: 0, blocks: 1_000, bfree: 2, bavail: 2, files: 0, ffree: 0, ...units }
     const statfs = stub(promises, 'statfs').resolves(disk)
@@ -89,7 +89,7 @@ for (const units of [{ bsize: 2 ** 20, frsize: 4_096 }, { bsize: 4_096, frsize: 
   })
 }
 
-t.test('copies expire without a further change, and other files stay', async (t) => {
+t.test('removes expired copies on a timer, and leaves unrelated files alone', async (t) => {
   const clock = useFakeTimers({
     now: 1e12,
     toFake: ['Date', 'setTimeout', 'clearTimeout'],
@@ -107,7 +107,7 @@ t.test('copies expire without a further change, and other files stay', async (t)
   t.ok(readdirSync(top()).includes('notes'))
 })
 
-t.test('a removed trash is created anew, and a link in its place is not followed', async (t) => {
+t.test("recreates a removed trash, and doesn't follow a symlink in its place", async (t) => {
   const { write, state, top } = await fixture(t, 2)
   await write('gone', '1', '2')
   const [path, elsewhere] = [top(), await emptyFolder(t)]
@@ -131,7 +131,7 @@ for (const Kind of [FileOutput, FileSync]) {
       }
     })
 
-  t.test(`${Kind.name} has a trash unless it is turned off, and warns once of one in its folder`, async (t) => {
+  t.test(`${Kind.name} has a trash unless disabled, and warns once if it is in the synced directory`, async (t) => {
     for (const trash of [undefined, false]) {
       const folder = await emptyFolder(t)
       const stateDirectory = join(folder, 'state')
@@ -144,7 +144,7 @@ for (const Kind of [FileOutput, FileSync]) {
     }
   })
 
-  t.test(`${Kind.name} goes on with a warning if the trash cannot be written`, async (t) => {
+  t.test(`${Kind.name} warns and continues if the trash can't be written`, async (t) => {
     const [folder, stateDirectory, peers] = [await emptyFolder(t), join(await emptyFolder(t), 'file'), new Peers()]
     writeFileSync(stateDirectory, '')
     const a = peers.add('a')
@@ -159,7 +159,7 @@ for (const Kind of [FileOutput, FileSync]) {
     t.strictSame(Object.values(await filesOf(folder)).sort(), Kind === FileSync ? ['1', '2'] : ['2'])
   })
 
-  t.test(`${Kind.name} refuses a malformed option trash`, async (t) => {
+  t.test(`${Kind.name} rejects an invalid trash option`, async (t) => {
     for (const trash of ['folder', null, 0, { maxAge: 1 }, { maxAgeMS: 30 }, { maxSize: '1GB' }]) {
       t.throws(() => new Kind(new Peers().add('a').peer, 'x', { trash: trash as never }), {
         code: 'ERR_OPTION',

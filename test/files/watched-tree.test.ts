@@ -4,7 +4,7 @@ import t from 'tap'
 import { WatchedTree } from '../../lib/files/watched-tree.js'
 import { emptyFolder, swap } from './fixtures/disk.js'
 
-t.test('notices a subfolder that is exchanged without an event, until it is scanned again', async (t) => {
+t.test('reports a subdirectory that was swapped without an event, until it is rescanned', async (t) => {
   const [root, volume] = [await emptyFolder(t), await emptyFolder(t)]
   for (const name of ['mounted', 'other']) mkdirSync(join(root, name))
   const noticed: string[] = []

@@ -68,7 +68,7 @@ async function victimFor(t: Test): Promise<Victim> {
   return { peer, transport, world, port: (server.address() as AddressInfo).port }
 }
 
-long('a peer takes any datagram and any frame, while a dashboard shows what it knows', async (t) => {
+long('a peer survives mutated datagrams and frames while a dashboard is connected', async (t) => {
   const { peer, transport, world, port } = await victimFor(t)
   const other = world.peer(9_001, [peer.name], { metadata: { a: 1 } }).start()
   const caller = new Dispatcher(other)
@@ -140,7 +140,7 @@ const requests = [
   `POST /hello HTTP/1.1\r\n${host}Content-Length: 20\r\n\r\nhost=127.0.0.1&port=`,
 ].map((text) => Buffer.from(text, 'latin1'))
 
-long('HTTP takes any request, and any number of them in a row', async (t) => {
+long('the HTTP server survives mutated and pipelined requests', async (t) => {
   const { world, port } = await victimFor(t)
   const random = seededRandom(seed)
   const pick = (): Buffer => requests[random.below(requests.length)]!

@@ -8,7 +8,7 @@ import { corpusOf, Crash, Fuzzer } from './fuzzer.js'
 import { targets } from './targets.js'
 
 for (const [name, target] of Object.entries(targets)) {
-  t.test(`${name}: seeds, the corpus and a thousand others do no harm`, async (t) => {
+  t.test(`the ${name} target survives its seeds, its corpus and 1,000 mutated inputs`, async (t) => {
     const fuzzer = new Fuzzer(target, corpusOf(name), Number(process.env['FC_SEED'] ?? 1))
     fuzzer.replay()
     for (let i = 0; i < 4; i++) fuzzer.run()
@@ -16,7 +16,7 @@ for (const [name, target] of Object.entries(targets)) {
   })
 }
 
-t.test('the seeds of pulls reach the joining of parts and the answer to a pull', async (t) => {
+t.test('fuzzing the pulls target reaches part reassembly and pull responses', async (t) => {
   const spies = [sinon.spy(Reassembler.prototype, 'add'), sinon.spy(PullResponse.prototype, 'send')]
   t.teardown(() => sinon.restore())
   new Fuzzer(targets['pulls']!, [], 1).run()
@@ -38,7 +38,7 @@ function planted(bytes: Uint8Array): void {
   if (bytes[2] === 0xdd) throw new Error('planted')
 }
 
-t.test('guided by coverage it finds what chance alone does not', async (t) => {
+t.test('coverage-guided fuzzing finds a bug that needs three specific bytes', async (t) => {
   const target = { seeds: [Buffer.from('something else')], make: () => planted }
   const coverage = new BlockCoverage('/test/fuzz/')
   t.teardown(() => coverage.stop())

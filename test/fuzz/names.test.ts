@@ -42,7 +42,7 @@ const names = [
 ]
 const tooLong = 'x'.repeat(65_536)
 
-t.test('keys and events of any name are what they are, once each, and set off nothing else', async (t) => {
+t.test('keys and events with special names are delivered once, and only to matching listeners', async (t) => {
   const world = new World()
   const a = world.peer(9_000).start()
   const b = world.peer(9_001, [':9000']).start()
@@ -80,7 +80,7 @@ t.test('keys and events of any name are what they are, once each, and set off no
   await world.stop()
 })
 
-t.test('names that cannot be are refused, and nothing has changed', async (t) => {
+t.test('rejects empty, oversized and non-string names without changing any state', async (t) => {
   const world = new World()
   const a = world.peer(9_000).start()
   await world.run(10)
@@ -96,7 +96,7 @@ t.test('names that cannot be are refused, and nothing has changed', async (t) =>
   await world.stop()
 })
 
-t.test('peers may be called what objects are made of', async (t) => {
+t.test('peers can have hostnames such as __proto__ and constructor', async (t) => {
   const world = new World()
   const hosts = ['__proto__', 'constructor', 'tostring', 'localhost']
   const peers = hosts.map((address, i) => world.peer(9_000, i === 0 ? [] : ['__proto__:9000'], { address }).start())
@@ -112,7 +112,7 @@ t.test('peers may be called what objects are made of', async (t) => {
   await world.stop()
 })
 
-t.test('properties of such names arrive as properties, or not at all, and change nothing else', async (t) => {
+t.test('values with __proto__ and constructor properties do not pollute prototypes', async (t) => {
   const world = new World()
   const a = world.peer(9_000).start()
   const b = world.peer(9_001, [':9000']).start()

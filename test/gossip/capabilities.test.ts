@@ -17,7 +17,7 @@ const announcing = (...names: string[]): { capabilities: Capabilities } => ({
 /** Announces no capabilities, like the first release. */
 const silent = { capabilities: undefined }
 
-t.test('an announcement survives encoding', async (t) => {
+t.test('capabilities round-trip through encoding and decoding', async (t) => {
   const { capabilities } = announcing('one', 'two')
   t.same(capabilities.versions, versions)
   t.same([...capabilities.additions], ['one', 'two'])
@@ -33,13 +33,13 @@ t.test("unknown parts of a later release's announcement are ignored", async (t) 
   t.same([...additions], ['one'])
 })
 
-t.test('invalid bytes announce nothing, and never throw', async (t) => {
+t.test('invalid bytes decode to no protocol additions and never throw', async (t) => {
   for (const bytes of [[], [255], [1, 1], [0, 200, 1], [200, 200, 200, 200, 200, 200, 200, 200, 200]]) {
     t.equal(new Capabilities(Uint8Array.from(bytes)).additions.size, 0)
   }
 })
 
-t.test('peers know who understands an addition, with and without keys in their logs', async (t) => {
+t.test('peers know who supports a protocol addition, whether or not a log contains keys', async (t) => {
   const cluster = new Cluster(announcing('new'))
   const [a, b, c] = [cluster.add(), cluster.add(), cluster.add()] as const
   a.start(1)
@@ -59,7 +59,7 @@ t.test('peers know who understands an addition, with and without keys in their l
   )
 })
 
-t.test('allUnderstand is false while one live peer does not understand the addition', async (t) => {
+t.test('allUnderstand is false while any live peer lacks support for the addition', async (t) => {
   const cluster = new Cluster(announcing('new'))
   const first = cluster.add().start(1)
   const old = cluster.add(silent).start(1, [first])
@@ -73,7 +73,7 @@ t.test('allUnderstand is false while one live peer does not understand the addit
   t.ok(first.gossip.view.allUnderstand('new'))
 })
 
-t.test('peers that announce nothing relay the announcements of others', async (t) => {
+t.test('peers that announce no capabilities still relay the capabilities of others', async (t) => {
   const cluster = new Cluster(announcing('new'))
   const [olds, seed] = [[] as Peer[], cluster.add(silent).start(1)]
   for (let i = 0; i < 3; i++) olds.push(cluster.add(silent).start(1, [seed]))
@@ -112,7 +112,7 @@ function laterRecords(): Uint8Array {
   return writer.take()
 }
 
-t.test('an entry of a later kind is stored and relayed unchanged, as a value under a reserved key', async (t) => {
+t.test('an entry of an unknown kind is stored under a reserved key and relayed unchanged', async (t) => {
   const [relay, behind] = [spaceOf(), spaceOf()]
   const reader = new Reader(laterRecords())
   relay.readRecords(reader, 0, 0)
@@ -128,14 +128,14 @@ t.test('an entry of a later kind is stored and relayed unchanged, as a value und
   }
 })
 
-t.test('skipRecords skips entries of later kinds', async (t) => {
+t.test('skipRecords skips entries of unknown kinds', async (t) => {
   const reader = new Reader(laterRecords())
   skipRecords(reader, defaultConfig)
   t.equal(reader.left, 0)
   t.equal(reader.unknown, 1)
 })
 
-t.test('messages and sections of later kinds are counted, not rejected', async (t) => {
+t.test('messages and sections of unknown kinds are counted, not rejected', async (t) => {
   const cluster = Cluster.formed(2)
   const [a, b] = cluster.peers as [Peer, Peer]
   const message = (kind: number, body: (writer: Writer) => void): Uint8Array => {
@@ -163,7 +163,7 @@ t.test('messages and sections of later kinds are counted, not rejected', async (
   t.same(b.reported('rejected'), [])
 })
 
-t.test('this release announces its versions under a key of the library', async (t) => {
+t.test('this release announces its protocol versions under a system key', async (t) => {
   t.equal(systemKey('v'), '\0v')
   t.same(localCapabilities.versions, versions)
 })

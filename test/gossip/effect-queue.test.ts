@@ -23,7 +23,7 @@ t.test('effects are drained once, in the order they were added', async (t) => {
   t.same(outbox.take(), { sends: [], notices: [], links: undefined, drops: [] })
 })
 
-t.test('sent messages are counted by class, and a drain keeps the counts', async (t) => {
+t.test('sent messages are counted by traffic class, and draining does not reset the counts', async (t) => {
   const outbox = new EffectQueue()
   outbox.send('liveness', 'a:1', 'datagram', [new Uint8Array(10)])
   outbox.take()
@@ -35,7 +35,7 @@ t.test('sent messages are counted by class, and a drain keeps the counts', async
   })
 })
 
-t.test('notices about other peers overtake the deleted keys of a peer, but its own and `joined` wait', async (t) => {
+t.test("a peer's pending deletions delay its own notices and joined, but not notices about other peers", async (t) => {
   tune(t, true, { sliceSteps: 1 })
   const effects = new EffectQueue()
   const drained = (): string[] => effects.take().notices.map((notice) => Object.values(notice).join(' '))

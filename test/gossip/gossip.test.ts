@@ -21,8 +21,8 @@ const everybodyKnows = (cluster: Cluster, key: string, value: string | undefined
 const allToldOfStop = (cluster: Cluster, gone: Peer) => () =>
   cluster.peers.every((peer) => peer === gone || !peer.up || peer.toldAt('peer:stop', gone) !== undefined)
 
-t.test('joining', async (t) => {
-  t.test('peers that join through one seed learn of each other once', async (t) => {
+t.test('a peer joins a cluster through its seeds', async (t) => {
+  t.test('peers that join through one seed report each other exactly once', async (t) => {
     const cluster = new Cluster()
     for (let i = 0; i < 6; i++) cluster.add({ metadata: bytesOf(`m${i}`) }).start(100 + i, cluster.peers.slice(0, 1))
     cluster.until(() => cluster.isWhole(), 500)
@@ -74,7 +74,7 @@ t.test('joining', async (t) => {
     t.equal(one.gossip.view.peer(one.name)?.state, 'alive')
   })
 
-  t.test('a late peer learns all keys and current events', async (t) => {
+  t.test('a peer that joins later receives all keys and unexpired events', async (t) => {
     const cluster = Cluster.formed(4)
     const [one] = first(cluster)
     one.set('a', '1')
@@ -95,7 +95,7 @@ t.test('joining', async (t) => {
   })
 })
 
-t.test('keys', async (t) => {
+t.test('keys replicate to all peers', async (t) => {
   t.test('a key reaches all peers within milliseconds, and is reported once', async (t) => {
     const cluster = Cluster.formed(12)
     const [one, ...others] = first(cluster)
@@ -109,7 +109,7 @@ t.test('keys', async (t) => {
     }
   })
 
-  t.test('the second ring delivers what is lost on the first', async (t) => {
+  t.test('the second ring delivers updates that are lost on the first', async (t) => {
     const cluster = Cluster.formed(30, {}, 2)
     const [one, ...others] = first(cluster)
     cluster.loss = 0.1
@@ -137,7 +137,7 @@ t.test('keys', async (t) => {
     for (const peer of cluster.peers.slice(1)) t.equal(peer.reported('set').length, 20)
   })
 
-  t.test('rare heartbeats do not delay the repair of lost updates', async (t) => {
+  t.test('infrequent heartbeats do not delay the repair of lost updates', async (t) => {
     const rare = { heartbeatIntervalMs: 60_000, acceptablePauseMs: 90_000, minDeviationMs: 15_000 }
     const cluster = Cluster.formed(10, rare)
     const [one, ...others] = first(cluster)
@@ -166,7 +166,7 @@ t.test('keys', async (t) => {
     for (const other of others) t.same(other.keys(one), [])
   })
 
-  t.test('a key expires in time at all peers, and is reported once', async (t) => {
+  t.test('a key expires on time on all peers, and the expiry is reported once', async (t) => {
     const cluster = Cluster.formed(4)
     const [one] = first(cluster)
     const start = cluster.now
@@ -208,7 +208,7 @@ t.test('keys', async (t) => {
       t.ok(Buffer.from(value).equals(other.gossip.view.get(one.name, 'large', cluster.now)?.value as Uint8Array))
   })
 
-  t.test("a newcomer knows a peer before it has received the peer's ten thousand keys", async (t) => {
+  t.test('a joining peer sees a member as live before it has received all of its 10,000 keys', async (t) => {
     const cluster = Cluster.formed(2)
     const [one] = first(cluster)
     for (let i = 0; i < 10_000; i++)
@@ -245,8 +245,8 @@ t.test('keys', async (t) => {
   })
 })
 
-t.test('events', async (t) => {
-  t.test('all peers receive each event once and in order, despite losses', async (t) => {
+t.test('events are broadcast to the other peers', async (t) => {
+  t.test('all peers receive each event once and in order, despite packet loss', async (t) => {
     const cluster = Cluster.formed(10, {}, 5)
     const speakers = cluster.peers.slice(0, 3)
     cluster.loss = 0.1
@@ -268,7 +268,7 @@ t.test('events', async (t) => {
     }
   })
 
-  t.test('events dropped beyond maxEventBytes are reported with their number', async (t) => {
+  t.test('events dropped because of maxEventBytes are reported as missed, with their count', async (t) => {
     const cluster = Cluster.formed(4, { maxEventBytes: 2_000 })
     const [one, other, ...rest] = first(cluster)
     one.say('before')
@@ -293,7 +293,7 @@ t.test('events', async (t) => {
     for (const peer of rest) t.equal(peer.reported('event').length, 101)
   })
 
-  t.test('an event that can wait leaves with the next entry, or soon', async (t) => {
+  t.test('a non-urgent event is sent with the next entry, or after a short delay', async (t) => {
     const cluster = Cluster.formed(3)
     const [one, other] = first(cluster)
     one.gossip.say('patient', bytesOf(''), 20_000, 'may wait', cluster.now)
@@ -310,8 +310,8 @@ t.test('events', async (t) => {
   })
 })
 
-t.test('failure and return', async (t) => {
-  t.test('a peer that leaves is known to have left at once, and is not reported as failed', async (t) => {
+t.test('peers detect when members fail, leave or return', async (t) => {
+  t.test('a peer that leaves is immediately reported as having left, not as failed', async (t) => {
     const cluster = Cluster.formed(10)
     const [one, ...others] = first(cluster)
     one.set('a', '1')
@@ -329,7 +329,7 @@ t.test('failure and return', async (t) => {
   })
 
   for (const size of [2, 3, 5, 16]) {
-    t.test(`a silent peer in a cluster of ${size} is dead in less than three seconds`, async (t) => {
+    t.test(`a silent peer in a cluster of ${size} is declared dead within three seconds`, async (t) => {
       const cluster = Cluster.formed(size, {}, size)
       const silent = cluster.peers.at(-1) as Peer
       silent.silent = true
@@ -342,21 +342,21 @@ t.test('failure and return', async (t) => {
     })
   }
 
-  t.test('a refused connection makes all peers report the failure at once', async (t) => {
+  t.test('a refused connection makes all peers report the failure immediately', async (t) => {
     const cluster = Cluster.formed(12)
     const [, other] = first(cluster)
     other.crash()
     t.ok(cluster.until(allToldOfStop(cluster, other), 1_000) <= 20)
   })
 
-  t.test('heavy loss makes no peer dead', async (t) => {
+  t.test('heavy packet loss does not cause any peer to be declared dead', async (t) => {
     const cluster = Cluster.formed(8, {}, 11)
     cluster.loss = 0.2
     cluster.run(60_000)
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
   })
 
-  t.test('a suspect that answers in time is trusted again, without a notice', async (t) => {
+  t.test('a suspect that responds in time is marked alive again, without a peer:stop notice', async (t) => {
     const cluster = Cluster.formed(6)
     const [suspect, ...others] = first(cluster)
     const isSuspected = (peer: Peer): boolean => peer.gossip.view.peer(suspect.name)?.state === 'suspect'
@@ -383,7 +383,7 @@ t.test('failure and return', async (t) => {
     t.ok(cluster.until(everybodyKnows(cluster, 'a', '1', one), 5_000) < 3_000)
   })
 
-  t.test('a dead peer comes back with its next heartbeat', async (t) => {
+  t.test('a peer that was declared dead is revived when its heartbeats resume', async (t) => {
     const cluster = Cluster.formed(5)
     const [one, ...others] = first(cluster)
     one.silent = true
@@ -394,7 +394,7 @@ t.test('failure and return', async (t) => {
     for (const other of others) t.equal(other.reported('peer:start').filter(({ peer }) => peer === one.name).length, 2)
   })
 
-  t.test('a stalled peer declares no other dead, and is accepted again', async (t) => {
+  t.test('a stalled peer declares no other peer dead, and rejoins when it resumes', async (t) => {
     const cluster = Cluster.formed(6)
     const [sleeper, ...others] = first(cluster)
     sleeper.stalledUntil = cluster.now + 8_000
@@ -409,7 +409,7 @@ t.test('failure and return', async (t) => {
     t.ok(cluster.isWhole())
   })
 
-  t.test('a peer that was stalled and missed all messages suspects none when it resumes', async (t) => {
+  t.test('a peer that missed all messages during a stall suspects nobody when it resumes', async (t) => {
     const cluster = Cluster.formed(6)
     const [sleeper, ...others] = first(cluster)
     sleeper.stalledUntil = cluster.now + 2_200
@@ -455,7 +455,7 @@ t.test('failure and return', async (t) => {
     }
   })
 
-  t.test('a peer that starts with too low an incarnation takes one above what others remember', async (t) => {
+  t.test('a peer that restarts with too low an incarnation raises it above the one others remember', async (t) => {
     const cluster = Cluster.formed(4)
     const [old, ...others] = first(cluster)
     old.set('a', '1')
@@ -476,7 +476,7 @@ t.test('failure and return', async (t) => {
     }
   })
 
-  t.test('a peer that raises its incarnation keeps the events that all others ignored', async (t) => {
+  t.test('a peer that raises its incarnation still delivers the events that others had ignored', async (t) => {
     const cluster = new Cluster()
     const other = cluster.add().start(1)
     const old = cluster.add().start(5_000, [other])
@@ -533,7 +533,7 @@ t.test('failure and return', async (t) => {
     )
   })
 
-  t.test('dead peers are forgotten in time, and do not reappear when peers forget at different times', async (t) => {
+  t.test('dead peers are forgotten on time, and do not reappear if peers forget them at different times', async (t) => {
     const cluster = Cluster.formed(6, { forgetAfterMs: 4_000 })
     const [one, ...others] = first(cluster)
     one.set('a', '1')
@@ -582,8 +582,8 @@ t.test('failure and return', async (t) => {
   })
 })
 
-t.test('routes', async (t) => {
-  t.test('connections replace datagrams while these do not get through', async (t) => {
+t.test('messages are routed over datagrams or connections', async (t) => {
+  t.test('peers fall back to connections while datagrams do not get through', async (t) => {
     const cluster = Cluster.formed(5)
     const [one] = first(cluster)
     const streams = (ms: number): number => {
@@ -603,7 +603,7 @@ t.test('routes', async (t) => {
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
   })
 
-  t.test('unanswered exchanges make heartbeats use the connection', async (t) => {
+  t.test('heartbeats switch to the connection when exchanges get no response', async (t) => {
     const cluster = Cluster.formed(2)
     cluster.run(9_000)
     cluster.udp = false
@@ -629,7 +629,7 @@ t.test('routes', async (t) => {
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
   })
 
-  t.test('each peer has one connection to each neighbour', async (t) => {
+  t.test('each peer has one connection to each ring neighbor', async (t) => {
     const cluster = Cluster.formed(20, { observers: 3 })
     for (const peer of cluster.peers) {
       t.equal(peer.links.length, 4)
@@ -647,7 +647,7 @@ t.test('routes', async (t) => {
     t.equal(cluster.sent.stream, before.stream)
   })
 
-  t.test('receive returns false for heartbeats without news, and only for these', async (t) => {
+  t.test('receive returns false for routine heartbeats, but not for messages with updates', async (t) => {
     const cluster = Cluster.formed(10)
     cluster.run(20_000)
     const [one, two] = first(cluster)
@@ -664,14 +664,14 @@ t.test('routes', async (t) => {
   })
 })
 
-t.test('limits', async (t) => {
+t.test('size limits and backpressure are enforced', async (t) => {
   const alone = (config = {}): Gossip => {
     const gossip = new Gossip({ ...defaultConfig, ...config }, seededRandom(1))
     gossip.start(nameOf(1), 1, 1_000)
     return gossip
   }
 
-  t.test('a key, value or key space over its limit is refused, and nothing changes', async (t) => {
+  t.test('a key, value or log that exceeds its size limit is rejected, and nothing changes', async (t) => {
     const gossip = alone({ maxKeyBytes: 10, maxValueBytes: 100, maxStateBytes: 400 })
     const refused = (run: () => unknown): void => {
       t.throws(run, { name: 'TelepathineError', code: 'ERR_TOO_LARGE' })
@@ -688,7 +688,7 @@ t.test('limits', async (t) => {
     t.equal(gossip.view.get(nameOf(1), 'äääää', 1_000)?.value.length, 95, 'a replaced value frees its room')
   })
 
-  t.test('set and say return false above the budget, and a drain follows', async (t) => {
+  t.test('set returns false above sendBudgetBytes, and a drain notice follows', async (t) => {
     const cluster = Cluster.formed(3, { sendBudgetBytes: 10_000 })
     const [one, other] = first(cluster)
     let count = 0
@@ -727,7 +727,7 @@ t.test('limits', async (t) => {
     t.equal(gossip.view.stats.pendingBytes, 0)
   })
 
-  t.test('a slow link delays only the peer behind it', async (t) => {
+  t.test('large values reach all peers over slow links without any peer being declared dead', async (t) => {
     const cluster = Cluster.formed(6)
     const [one, ...others] = first(cluster)
     cluster.streamBytesPerMs = 1_000
@@ -739,8 +739,8 @@ t.test('limits', async (t) => {
   })
 })
 
-long('invalid messages', async (t) => {
-  t.test('on identified connections, a peer cannot send in the name of another', async (t) => {
+long('invalid messages are rejected', async (t) => {
+  t.test('on identified connections, a peer cannot impersonate another', async (t) => {
     const cluster = new Cluster({ identified: true, udp: false })
     for (let i = 0; i < 3; i++) cluster.add().start(1, cluster.peers.slice(0, 1))
     cluster.run(2_000)
@@ -756,7 +756,7 @@ long('invalid messages', async (t) => {
     t.same(reasons, new Set([one, two].map(({ name }) => `${three!.name}: speaks in the name of ${name}`)))
   })
 
-  t.test('messages of other clusters are dropped and reported', async (t) => {
+  t.test('messages from other clusters are dropped and reported', async (t) => {
     const cluster = Cluster.formed(2)
     const [one] = first(cluster)
     const foreign = cluster.add({ cluster: 'another' }).start(1, [one])
@@ -779,7 +779,7 @@ long('invalid messages', async (t) => {
     for (const peer of cluster.peers) t.ok(peer.gossip.view.peers('all').length <= 3)
   })
 
-  t.test('malformed messages are dropped, and cause no flood of answers', async (t) => {
+  t.test('malformed messages are dropped and do not trigger a flood of responses', async (t) => {
     const cluster = new Cluster(
       { maxEventBytes: 10_000, tombstoneGraceMs: 1_000, maxStateBytes: 100_000, maxPeers: 50 },
       9,
@@ -867,7 +867,7 @@ t.test('a stopped peer ignores input, and leave throws', async (t) => {
   t.throws(() => gossip.leave(1_000), { code: 'ERR_STOPPED' })
 })
 
-long('the same seed gives the same bytes at the same times', async (t) => {
+long('the same random seed produces the same messages', async (t) => {
   const trace = (seed: number): string => {
     const cluster = Cluster.formed(6, {}, seed)
     cluster.keepsMessages = true
@@ -921,7 +921,7 @@ function mutated(bytes: Uint8Array, other: Uint8Array, random: ReturnType<typeof
   }
 }
 
-t.test('the class has at most 32 public members, and repeats none of its view, seeds or connections', async (t) => {
+t.test('Gossip has at most 32 public members, and duplicates none of view, seeds or connections', async (t) => {
   const membersOf = (object: object): string[] =>
     [...Object.keys(object), ...Object.getOwnPropertyNames(Object.getPrototypeOf(object))].filter(
       (name) => name !== 'constructor',

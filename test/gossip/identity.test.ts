@@ -12,13 +12,13 @@ t.test('each pair of name and incarnation has its own 48-bit id', async (t) => {
   for (const id of ids) if (!Number.isSafeInteger(id) || id < 0 || id >= 2 ** 48) t.fail(String(id))
 })
 
-t.test('the position on the rings depends only on the name', async (t) => {
+t.test("a peer's ring positions depend only on its name", async (t) => {
   const [a, b] = [getIdentity(nameOf(1), 1), getIdentity(nameOf(1), 2)]
   t.same(a.positions, b.positions)
   t.not(a.positions[0], a.positions[1])
 })
 
-t.test('the two rings have different orders', async (t) => {
+t.test('the two rings order peers differently', async (t) => {
   const order = (ring: 0 | 1): string[] =>
     Array.from({ length: 20 }, (_, i) => getIdentity(nameOf(i), 1))
       .sort((a, b) => a.positions[ring] - b.positions[ring])
@@ -26,7 +26,7 @@ t.test('the two rings have different orders', async (t) => {
   t.not(order(0).join(), order(1).join())
 })
 
-t.test('isName accepts addresses', async (t) => {
+t.test('isName accepts host:port addresses', async (t) => {
   for (const name of [
     '127.0.0.1:9000',
     'localhost:1',
@@ -38,7 +38,7 @@ t.test('isName accepts addresses', async (t) => {
   }
 })
 
-t.test('isName rejects everything else', async (t) => {
+t.test('isName rejects malformed addresses', async (t) => {
   const long = `${'a'.repeat(maxNameBytes)}:1`
   for (const name of [
     '',

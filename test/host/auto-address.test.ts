@@ -43,7 +43,7 @@ function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', 
   return { world, seeds, stop, result: async () => (await world.run(31_000), result) }
 }
 
-t.test('without a list of interfaces, the address is the source of the route to a seed', async (t) => {
+t.test('if interfaces cannot be listed, picks the source address of the route to a seed', async (t) => {
   withoutInterfaces(t)
   const seeds = new SeedAddresses({})
   seeds.setInitial([':9001'])
@@ -52,7 +52,7 @@ t.test('without a list of interfaces, the address is the source of the route to 
   t.equal(await findOwnAddress(deps), '127.0.0.1')
 })
 
-t.test('the address is the local one that the seeds list, otherwise the source of a route to them', async (t) => {
+t.test('picks a local address that the seeds list, or else the source address of a route to them', async (t) => {
   const cases: [string, string, ...Parameters<typeof search>][] = [
     ['listed by a name', '172.17.0.1', ['peers:9000'], { listed: ['10.0.0.9', '172.17.0.1'] }],
     ['listed by a function', '172.17.0.1', () => ['10.0.0.9:9000', '172.17.0.1:9000']],
@@ -71,7 +71,7 @@ t.test('the address is the local one that the seeds list, otherwise the source o
   for (const [name, address, ...given] of cases) t.equal(await search(...given).result(), address, name)
 })
 
-t.test('the address is the source of the route to the database while its queue lists no other machine', async (t) => {
+t.test('picks the source address of the route to the database if the queue lists no other machine', async (t) => {
   const find = (source: string | undefined, listed: string[], more?: Parameters<typeof search>[1]) => {
     const directory = { peers: async () => listed, localAddress: async () => source }
     const queue = new Queue('postgres://database', { directory } as unknown as Engine)
@@ -85,7 +85,7 @@ t.test('the address is the source of the route to the database while its queue l
   t.equal(await find('fe80::1%eth0', [], { own: ['fe80::1', '10.0.0.5'] }), '10.0.0.5', 'never a link-local one')
 })
 
-t.test('a machine with several addresses waits until the name lists a peer', async (t) => {
+t.test('on a machine with several addresses, waits until the seed name resolves to a peer', async (t) => {
   const listed: string[] = []
   const { world, result } = search(['peers:9000'], { listed })
   await world.run(20_000)
@@ -93,7 +93,7 @@ t.test('a machine with several addresses waits until the name lists a peer', asy
   t.equal(await result(), 'fd00::5')
 })
 
-t.test('a search without a result names the cause and the candidates', async (t) => {
+t.test('if no address is found, the error names the cause and the candidate addresses', async (t) => {
   t.equal(
     await search(['peers:9000']).result(),
     'ERR_ADDRESS: option address auto found no address: the lookup of ' +
@@ -105,7 +105,7 @@ t.test('a search without a result names the cause and the candidates', async (t)
   t.match(await search(['[fd00::9]:9000'], { own: ['10.0.0.5', 'fe80::1'] }).result(), 'there is no route to fd00::9')
 })
 
-t.test('a stop ends the search', async (t) => {
+t.test('a shutdown aborts address detection', async (t) => {
   const { stop, result } = search(['silent:9000'])
   stop.abort()
   t.match(await result(), /^ERR_STOPPED/)
@@ -120,19 +120,19 @@ t.test('a peer that listens on all interfaces does not dial its other addresses'
 
 const network = 'the key of this test'
 
-t.test('auto needs a closed cluster', async (t) => {
+t.test('address auto requires the network or tls option', async (t) => {
   t.throws(() => new Telepathine(0, [], { address: 'auto' }), {
     code: 'ERR_OPTION',
     message: /requires network or tls/,
   })
 })
 
-t.test('an open peer on a machine named auto takes that name as its address', async (t) => {
+t.test('an unsecured peer on a machine named auto uses that host name as its address', async (t) => {
   t.capture(os, 'hostname', () => 'auto')
   t.equal(new Telepathine(9000, [], { address: 'auto' }).name, 'auto:9000')
 })
 
-t.test('a peer joins under the address that it has found, with a key or a certificate', async (t) => {
+t.test('a peer joins under its detected address, with a network key or a certificate', async (t) => {
   for (const options of [{ network }, { tls: certificatesOf('one') }]) {
     const first = await new Telepathine(0, [], options).start().ready()
     const second = new Telepathine(0, async () => [first.name], { ...options, address: 'auto' })
@@ -143,12 +143,12 @@ t.test('a peer joins under the address that it has found, with a key or a certif
   }
 })
 
-t.test('a certificate must be valid for the address that the peer has found', async (t) => {
+t.test('a certificate must be valid for the detected address', async (t) => {
   const peer = new Telepathine(0, [':9000'], { address: 'auto', tls: certificatesOf('two') })
   await t.rejects(peer.start().ready(), { code: 'ERR_OPTION', message: /not for 127\.0\.0\.1, which address auto/ })
 })
 
-t.test('a peer is not ready while an address of its function refuses its key', async (t) => {
+t.test('a peer is not ready while a peer listed by its seed function rejects its network key', async (t) => {
   const first = await new Telepathine(0, [], { network: 'the key of another cluster' }).start().ready()
   const second = await new Telepathine(0, () => [first.name], { address: 'auto', network, http: true }).start().ready()
   t.teardown(() => Promise.all([first.stop(), second.stop()]))

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { systemRandom } from '../../lib/host/entropy.js'
 
-t.test('each generator has a seed of its own', async (t) => {
+t.test('each random generator is seeded independently', async (t) => {
   const draw = (): string => {
     const random = systemRandom()
     return [random.unit(), random.unit()].join()

@@ -123,7 +123,7 @@ t.test('effects are performed in order: links, messages, notices', async (t) => 
   ])
 })
 
-t.test('input from the network reaches the machine, and its effects are performed at once', async (t) => {
+t.test('network input reaches the state machine, and its effects are performed immediately', async (t) => {
   const { host, effects, taken, never, network } = scripted()
   await host.start(9000, never)
   taken()
@@ -152,7 +152,7 @@ t.test('input from the network reaches the machine, and its effects are performe
   ])
 })
 
-t.test('a frame that waits is delivered before its connection ends or is replaced', async (t) => {
+t.test('a buffered frame is delivered before its connection closes or is replaced', async (t) => {
   const { host, machine, taken, never, network } = scripted()
   await host.start(9000, never)
   const handlers = network.handlers!
@@ -166,7 +166,7 @@ t.test('a frame that waits is delivered before its connection ends or is replace
   }
 })
 
-t.test('a transport of the user may use the memory of a frame again', async (t) => {
+t.test("a custom transport can reuse a frame's buffer after delivering it", async (t) => {
   const { host, machine, never, network } = scripted()
   await host.start(9000, never)
   const frame = Uint8Array.of(0x74, 2)
@@ -175,7 +175,7 @@ t.test('a transport of the user may use the memory of a frame again', async (t) 
   t.strictSame(machine.received, Uint8Array.of(0x74, 2))
 })
 
-t.test('an input without effects performs nothing', async (t) => {
+t.test('no effects are performed when the state machine reports that an input changed nothing', async (t) => {
   const { host, effects, machine, taken, never, network } = scripted()
   await host.start(9000, never)
   taken()
@@ -185,7 +185,7 @@ t.test('an input without effects performs nothing', async (t) => {
   t.strictSame(taken(), ['receive 1 datagram 10.0.0.1:5'])
 })
 
-t.test('one timer follows the next wake, and ticks at once if it has passed', async (t) => {
+t.test('a single timer tracks the next wake-up, and ticks immediately if that time has passed', async (t) => {
   const { host, machine, taken, never, world, network } = scripted()
   machine.wake = 100
   await host.start(9000, never)
@@ -206,7 +206,7 @@ t.test('one timer follows the next wake, and ticks at once if it has passed', as
   t.strictSame(taken(), ['linkUp a:1', 'up a:1', 'tick 500'])
 })
 
-t.test('a timer causes no tick if the machine can rest', async (t) => {
+t.test('a timer causes no full tick while the state machine is in idle mode', async (t) => {
   const { host, machine, effects, taken, never, world } = scripted()
   machine.wake = 100
   await host.start(9000, never)
@@ -220,7 +220,7 @@ t.test('a timer causes no tick if the machine can rest', async (t) => {
   t.strictSame(taken(), ['tick 300'])
 })
 
-t.test('several commands in one turn of the event loop cause one tick', async (t) => {
+t.test('several commands in one event loop iteration cause one tick', async (t) => {
   const { host, taken, never, world } = scripted()
   host.kick()
   await host.start(9000, never)
@@ -230,7 +230,7 @@ t.test('several commands in one turn of the event loop cause one tick', async (t
   t.strictSame(taken(), ['tick 0'])
 })
 
-t.test('stop sends the last changes, leaves, and closes; nothing happens afterwards', async (t) => {
+t.test('stop sends the last changes, leaves and closes the transport, and then ignores all input', async (t) => {
   const { host, effects, machine, taken, never, world, network } = scripted()
   machine.wake = 50
   await host.start(9000, never)
@@ -269,7 +269,7 @@ t.test('a host that is stopped while it starts closes the transport', async (t) 
   t.strictSame(taken(), ['close'])
 })
 
-t.test('incarnations rise over stops and restarts, even if the clock is set back', async (t) => {
+t.test('incarnations increase across stops and restarts, even if the clock is set back', async (t) => {
   const file = `${t.testdir()}/snapshot.json`
   const incarnations: number[] = []
   for (const offset of [1_000, 500, 0]) {
@@ -290,7 +290,7 @@ t.test('incarnations rise over stops and restarts, even if the clock is set back
   t.strictSame(incarnations, [1_000, 1_001, 1_002, 1_003, 1_004, 1_005])
 })
 
-t.test('a snapshot of a later release prevents the start, and is not changed', async (t) => {
+t.test('a snapshot from a later release fails startup, and is left unchanged', async (t) => {
   const text = '{"format":2,"release":"1.4.0"}'
   const file = `${t.testdir({ snapshot: text })}/snapshot`
   const { host, never, taken } = scripted(file)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { SeedAddresses } from '../../lib/host/seed-addresses.js'
 
-t.test('seeds have a canonical form, and no duplicates', async (t) => {
+t.test('seeds are normalized and deduplicated', async (t) => {
   const seeds = new SeedAddresses({})
   t.equal(seeds.add(':9000'), '127.0.0.1:9000')
   t.equal(seeds.add('[0:0::1]:9000'), '[::1]:9000')
@@ -17,7 +17,7 @@ t.test('a peer is not its own seed, under any name', async (t) => {
   t.strictSame(seeds.excluding('10.0.0.1:9000'), ['127.0.0.1:9000', 'localhost:9000', '127.0.0.1:9001'])
 })
 
-t.test('a malformed address is refused, and named in the error', async (t) => {
+t.test('a malformed address is rejected, and the error quotes it', async (t) => {
   for (const seed of ['', ':', '127.0.0.1:', '127.0.0.1', 'a b:1', ':0', ':65536', '::1:9000', 7, null, undefined]) {
     t.throws(() => new SeedAddresses({}).add(seed), { code: 'ERR_ADDRESS' }, String(seed))
   }

@@ -12,7 +12,7 @@ seeded('peers that start together with one seed name form one cluster', 20, asyn
   t.strictSame(new Set(service.sizes), new Set([8]), `seed ${seed}`)
 })
 
-t.test('two clusters merge when the seed name of one comes to list both', async (t) => {
+t.test('two clusters merge once the seed name of one resolves to the peers of both', async (t) => {
   const service = new Service(2, 1)
   service.add('others:9000', 2)
   service.world.network.setName('others', [2, 3])
@@ -24,7 +24,7 @@ t.test('two clusters merge when the seed name of one comes to list both', async 
   t.strictSame(service.sizes, [4, 4, 4, 4])
 })
 
-t.test('clusters that began in a partition merge when it ends, also if look-ups fail by then', async (t) => {
+t.test('clusters that formed during a partition merge when it heals, even if DNS lookups fail by then', async (t) => {
   const service = new Service(4, 1)
   service.world.network.partition([0, 1], [2, 3])
   service.start(0, 1, 2, 3)
@@ -37,7 +37,7 @@ t.test('clusters that began in a partition merge when it ends, also if look-ups 
   t.strictSame(service.sizes, [4, 4, 4, 4])
 })
 
-t.test('an address that is no longer listed is no longer dialled, and its peer stays a member', async (t) => {
+t.test('an address that is no longer listed is not dialed, but its peer stays a member', async (t) => {
   const service = new Service(4, 1)
   service.start(0, 1, 2)
   await service.run(1_000)
@@ -50,7 +50,7 @@ t.test('an address that is no longer listed is no longer dialled, and its peer s
   t.strictSame(service.sizes, [3, 3, 3, 1])
 })
 
-t.test('the look-up is for the name that the address map gives', async (t) => {
+t.test('addressMap is applied to a seed name before the DNS lookup', async (t) => {
   const service = new Service(2, 1, { addressMap: { peers: 'inside' } })
   service.list()
   service.world.network.setName('inside', [0, 1])
@@ -59,7 +59,7 @@ t.test('the look-up is for the name that the address map gives', async (t) => {
   t.strictSame(service.sizes, [2, 2])
 })
 
-t.test('a peer that stops leaves no timer for look-ups', async (t) => {
+t.test('a stopped peer leaks no DNS lookup timer', async (t) => {
   const service = new Service(1, 1)
   service.start(0)
   await service.run(5_000)
@@ -68,7 +68,7 @@ t.test('a peer that stops leaves no timer for look-ups', async (t) => {
   t.strictSame(service.world.checker.violations, [])
 })
 
-t.test('a peer that reaches itself through its seed name reports no blocked TCP', async (t) => {
+t.test('a peer that reaches itself through its seed name does not report blocked TCP', async (t) => {
   const rejections: unknown[] = []
   for (let seed = 1; seed <= 20; seed++) {
     const service = new Service(2, seed)
@@ -81,7 +81,7 @@ t.test('a peer that reaches itself through its seed name reports no blocked TCP'
   t.strictSame(rejections, [])
 })
 
-t.test('blocked TCP is reported for a seed name that lists the peer itself too', async (t) => {
+t.test('blocked TCP is reported for a seed name that also resolves to the peer itself', async (t) => {
   const service = new Service(2, 1)
   const addresses = new Set<string>()
   service.peers[1]!.peer.on('peer:rejected', ({ address, reason }) => addresses.add(`${address} ${reason}`))
@@ -91,7 +91,7 @@ t.test('blocked TCP is reported for a seed name that lists the peer itself too',
   t.strictSame([...addresses], ['peers:9000 responds over UDP, but TCP does not get through'])
 })
 
-t.test('a peer with a host name counts as listed by a name with several addresses', async (t) => {
+t.test('a peer named by host name is treated as listed if the seed name has several addresses', async (t) => {
   const listed = (hosts: string[]) =>
     new Promise((resolve) => {
       new SeedLookups({
@@ -135,7 +135,7 @@ t.test('peers that start together with a seed name have one founder', async (t) 
   }
 })
 
-t.test('a named seed that returns at a new address copies the cluster, while dials of the old one hang', async (t) => {
+t.test('a seed that returns at a new IP address copies the cluster while dials to the old one hang', async (t) => {
   for (let awayMs = 20_000; awayMs < 25_000; awayMs += 900) {
     const service = new Service(3, 1)
     const [, member, successor] = service.peers.map(({ peer }) => peer)
@@ -152,7 +152,7 @@ t.test('a named seed that returns at a new address copies the cluster, while dia
   }
 })
 
-t.test('seeds may have spaces and line ends around them', async (t) => {
+t.test('whitespace and line endings around seeds are ignored', async (t) => {
   const seeds = new SeedAddresses({})
   seeds.setInitial([' :1', 'localhost:2\r\n', '\uFEFF\t[::1]:3 '])
   t.strictSame([seeds.all(), seeds.hasHostName], [['127.0.0.1:1', 'localhost:2', '[::1]:3'], false])

@@ -20,7 +20,7 @@ t.test('reads what it wrote, and leaves no temporary file', async (t) => {
   t.strictSame(readdirSync(dir), ['peer.json'])
 })
 
-t.test('writes several changes at once, within 3 seconds', async (t) => {
+t.test('batches several changes into one write within 3 seconds', async (t) => {
   let writes = 0
   const { snapshot, world, file } = snapshotIn(t.testdir(), () => ({ incarnation: ++writes, peers: [] }))
   snapshot.scheduleWrite()
@@ -33,7 +33,7 @@ t.test('writes several changes at once, within 3 seconds', async (t) => {
   t.equal(writes, 2, 'once for all changes, once for the flush')
 })
 
-t.test('a flush during another one writes the latest content', async (t) => {
+t.test('a flush that overlaps another writes the latest content', async (t) => {
   let incarnation = 1
   const { snapshot } = snapshotIn(t.testdir(), () => ({ incarnation, peers: [] }))
   const first = snapshot.flush()

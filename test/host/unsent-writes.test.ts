@@ -4,7 +4,7 @@ import { Telepathine } from '../../lib/index.js'
 import { PeerLink } from '../../lib/net/tcp/link.js'
 import { until } from '../fixtures/until.js'
 
-t.test('a sender of events does not collect the links to peers that have left', async (t) => {
+t.test('a peer that sends events does not leak connections to peers that have left', async (t) => {
   const sender = await new Telepathine(0, [], { udp: false }).start().ready()
   t.teardown(() => sender.stop())
   const visit = async (round: number): Promise<void> => {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { ask, served } from './fixtures/ask.js'
 
-t.test('If-Match and If-None-Match keep writers from overwriting each other', async (t) => {
+t.test('If-Match and If-None-Match prevent writers from overwriting each other', async (t) => {
   const peer = await served(t)
   const put = (json: unknown, headers = {}) => ask(peer, '/state/lock', { method: 'PUT', json, headers })
   const first = await put('first', { 'if-none-match': '*' })

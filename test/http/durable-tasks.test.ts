@@ -23,7 +23,7 @@ t.test('a task with respond-async is stored if its service is durable', async (t
   t.strictSame(Object.keys(plain.json as object), ['token', 'done'], 'not stored')
 })
 
-t.test('a stored task shows its progress, and can be cancelled', async (t) => {
+t.test('a pending job reports its progress and can be cancelled', async (t) => {
   const { peer, work } = await queued(t)
   work.serve(
     'long',
@@ -41,7 +41,7 @@ t.test('a stored task shows its progress, and can be cancelled', async (t) => {
   t.match(await ask(peer, `/jobs/${token}`, { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('a durable task without a worker is stored, once for each idempotency key', async (t) => {
+t.test('a durable task without a worker is stored once per idempotency key', async (t) => {
   const { peer, work } = await queued(t)
   const headers = { 'x-telepathine-durable': 'true', 'idempotency-key': 'k' }
   const one = await ask(peer, '/jobs/later', post(1, headers))
@@ -93,7 +93,7 @@ t.test('dead letters can be listed and retried', async (t) => {
   t.match(await ask(peer, `/jobs/${token}`, { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('headers that need the queue store the task, even if the client waits', async (t) => {
+t.test('queue-related headers make a task durable, even without respond-async', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('job', (n: number) => n + 1, { durable: true })
   const delay = { 'x-telepathine-delay-ms': '3600000' }
@@ -112,7 +112,7 @@ t.test('headers that need the queue store the task, even if the client waits', a
   t.strictSame(Object.keys(chosen.json as object), ['token', 'done'], 'not stored, because it names a worker')
 })
 
-t.test('headers that have no effect cause a warning, and the task runs', async (t) => {
+t.test('headers that have no effect cause a warning, and the task still runs', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('job', (n: number) => n, { tags: ['gpu'] })
   const durable = { 'x-telepathine-durable': 'true' }
@@ -141,7 +141,7 @@ t.test('headers that have no effect cause a warning, and the task runs', async (
   })
 })
 
-t.test('a token that the queue does not know is answered with 404', async (t) => {
+t.test('an unknown or expired token returns 404', async (t) => {
   const { peer, work } = await queued(t, {}, { keep: 1_000 })
   const token = await work.enqueue('job', 1)
   t.match(await ask(peer, `/jobs/${token}`), { status: 202 })
@@ -159,7 +159,7 @@ t.test('a token that the queue does not know is answered with 404', async (t) =>
   }
 })
 
-t.test('invalid headers are refused, and durable tasks without a queue', async (t) => {
+t.test('invalid headers and durable tasks without a queue return 400', async (t) => {
   const { peer } = await queued(t)
   for (const [header, value] of [
     ['x-telepathine-delay-ms', '-1'],

@@ -29,7 +29,7 @@ const statuses: readonly (readonly [ErrorCode, number])[] = [
 ]
 
 for (const [code, status] of statuses) {
-  t.test(`${code} is ${status}`, async (t) => {
+  t.test(`${code} maps to status ${status}`, async (t) => {
     const refusal = toHTTPError(new TelepathineError(code, 'so it is'))
     t.match(refusal, { status, code, message: 'so it is' })
     t.equal('retry-after' in refusal.headers, [429, 503].includes(status), 'only temporary errors have Retry-After')
@@ -37,7 +37,7 @@ for (const [code, status] of statuses) {
   })
 }
 
-t.test('the answer contains the error that a handler threw', async (t) => {
+t.test('the response contains the error that a handler threw', async (t) => {
   const cause = remote('E_A')
   const refusal = toHTTPError(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', maybeExecuted: true, cause }))
   t.equal(refusal.status, 500)
@@ -51,32 +51,32 @@ t.test('the answer contains the error that a handler threw', async (t) => {
   })
 })
 
-t.test('ERR_VALUE from a handler is 422', async (t) => {
+t.test('ERR_VALUE from a handler maps to status 422', async (t) => {
   const refusal = toHTTPError(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', cause: remote('ERR_VALUE') }))
   t.match(refusal, { status: 422, code: 'ERR_HANDLER', message: 'no' })
 })
 
-t.test('the answer names a lost worker, and a busy one sets Retry-After', async (t) => {
+t.test('the response names a lost worker, and sets Retry-After for a busy one', async (t) => {
   const lost = toHTTPError(new CallError('ERR_PEER_LOST', 'gone', { peer: 'b:1', maybeExecuted: true }))
   t.match(lost, { status: 502, body: { peer: 'b:1', maybeExecuted: true } })
   t.strictSame(toHTTPError(new CallError('ERR_BUSY', 'x', { retryAfterMs: 2_500 })).headers, { 'retry-after': '3' })
 })
 
-t.test('errors without a code are 500 without details; refusals are unchanged', async (t) => {
+t.test('errors without a code map to 500 without details, and HTTP errors pass through', async (t) => {
   t.match(toHTTPError(new Error('secret')), { status: 500, code: 'ERR_INTERNAL', message: /^internal error/ })
   t.match(toHTTPError('nothing'), { status: 500 })
   const refusal = new HTTPError(418, 'X', 'y')
   t.equal(toHTTPError(refusal), refusal)
 })
 
-t.test('a request that may have run gets 502 in place of a status that invites a retry', async (t) => {
+t.test('a request that may have run gets 502 instead of a status that invites a retry', async (t) => {
   for (const code of ['ERR_STOPPED', 'ERR_DRAINING', 'ERR_OVERLOAD', 'ERR_BUSY', 'ERR_NO_WORKER'] as const) {
     const { status, headers, body } = toHTTPError(new CallError(code, 'x', { maybeExecuted: true }))
     t.strictSame([status, headers, body], [502, {}, { code, message: 'x', maybeExecuted: true }])
   }
 })
 
-t.test('ERR_QUEUE is 503 only if nothing of the request was sent', async (t) => {
+t.test('ERR_QUEUE maps to 503 only if no part of the request was sent', async (t) => {
   const unsent = Object.assign(new TelepathineError('ERR_QUEUE', 'x'), { maybeExecuted: false })
   t.equal(toHTTPError(unsent).status, 503)
   t.match(toHTTPError(new TelepathineError('ERR_QUEUE', 'x')), { status: 502, code: 'ERR_QUEUE' })

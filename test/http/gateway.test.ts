@@ -38,7 +38,7 @@ async function gatewayFor(
   return { gateway, server, port: (server.address() as AddressInfo).port }
 }
 
-t.test('a JSON body is read in every encoding of HTTP, up to its maximum size', async (t) => {
+t.test('reads plain and chunked JSON bodies, and rejects invalid, oversized and unsupported ones', async (t) => {
   const echo = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
   t.match(await ask(echo, '/x', { method: 'POST', json: { a: [1] } }), { status: 200, json: { a: [1] } })
   const json = { 'content-type': 'application/json; charset=utf-8' }
@@ -59,7 +59,7 @@ t.test('a JSON body is read in every encoding of HTTP, up to its maximum size', 
   t.match(await ask(echo, '/x', { method: 'POST', headers: gzip, body: '1' }), { status: 415 })
 })
 
-t.test('unknown routes, methods, hosts and targets have their own status', async (t) => {
+t.test('an unknown route, method, host or request target each gets its own status code', async (t) => {
   const gateway = await gatewayFor(t, {})
   const error = { code: 'ERR_KEY', message: 'there is no route /y' }
   t.match(await ask(gateway, '/y'), { status: 404, json: { error } })
@@ -80,7 +80,7 @@ t.test('an internal error reveals no details', async (t) => {
   t.notMatch(text, /secret/)
 })
 
-t.test('a lost connection aborts the signal of the exchange', async (t) => {
+t.test("a client disconnect aborts the request's signal", async (t) => {
   let aborted: (() => void) | undefined
   const gone = new Promise<void>((resolve) => (aborted = resolve))
   let begun: (() => void) | undefined
@@ -99,7 +99,7 @@ t.test('a lost connection aborts the signal of the exchange', async (t) => {
   t.pass()
 })
 
-t.test('a complete answer does not abort the signal of the exchange', async (t) => {
+t.test("a completed response does not abort the request's signal", async (t) => {
   const closed = new EventEmitter()
   const gateway = await gatewayFor(t, {
     handler: (exchange) => {
@@ -112,7 +112,7 @@ t.test('a complete answer does not abort the signal of the exchange', async (t) 
   t.strictSame(await aborted, [false])
 })
 
-t.test('beyond 512 connections, idle ones make room, and new ones are refused if there are none', async (t) => {
+t.test('at 512 connections, a new one evicts an idle one, or is rejected if none is idle', async (t) => {
   const { server, port } = await gatewayFor(t, { method: 'GET' })
   const accepted: Socket[] = []
   const open = async (request: string): Promise<Socket> => {
@@ -139,7 +139,7 @@ t.test('beyond 512 connections, idle ones make room, and new ones are refused if
   t.equal(accepted.filter((socket) => !socket.destroyed).length, 512, 'busy connections stay open')
 })
 
-t.test('incomplete headers are answered with 408', async (t) => {
+t.test('incomplete headers time out with status 408', async (t) => {
   const gateway = await gatewayFor(t, {}, { headersMs: 100 })
   const socket = connect(gateway.port, '127.0.0.1')
   t.teardown(() => socket.destroy())
@@ -148,7 +148,7 @@ t.test('incomplete headers are answered with 408', async (t) => {
   t.match(String(answer), /^HTTP\/1\.1 408 /)
 })
 
-t.test('a client that is refused while it sends receives the answer', async (t) => {
+t.test('a client that is rejected mid-upload still receives the response', async (t) => {
   const gateway = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
   // The gateway discards a rejected body only for a limited time, which a busy machine could exceed.
   virtualTime(t)
@@ -166,7 +166,7 @@ t.test('a client that is refused while it sends receives the answer', async (t) 
   }
 })
 
-long('a client that does not read its answer is closed', async (t) => {
+long('a client that does not read its response is disconnected', async (t) => {
   const handler: Route['handler'] = (exchange) => exchange.send(200, 'text/plain', 'x'.repeat(64 << 20))
   const { server, port } = await gatewayFor(t, { handler }, { idleMs: 50 })
   const closed = once(server, 'connection').then(([accepted]) => once(accepted as Socket, 'close'))
@@ -177,7 +177,7 @@ long('a client that does not read its answer is closed', async (t) => {
   t.pass()
 })
 
-t.test('a client that waits for a slow answer stays connected', async (t) => {
+t.test('a client that is waiting for a slow response stays connected', async (t) => {
   const gateway = await gatewayFor(
     t,
     {
@@ -191,7 +191,7 @@ t.test('a client that waits for a slow answer stays connected', async (t) => {
   t.match(await ask(gateway, '/x', { method: 'POST' }), { status: 204 })
 })
 
-t.test('an invalid request is answered with 400 and closes the connection', async (t) => {
+t.test('a malformed request gets status 400, and its connection is closed', async (t) => {
   const gateway = await gatewayFor(t, {})
   const socket = connect(gateway.port, '127.0.0.1')
   socket.write('GET \0\r\n\r\n')
@@ -200,7 +200,7 @@ t.test('an invalid request is answered with 400 and closes the connection', asyn
   await once(socket, 'close')
 })
 
-t.test('a pipelined upgrade closes the connection after the pending answer', async (t) => {
+t.test('a pipelined upgrade request closes the connection after the pending response', async (t) => {
   const asked = new EventEmitter()
   const { port } = await gatewayFor(t, { method: 'GET', handler: (exchange) => void asked.emit('asked', exchange) })
   const said: string[] = []
@@ -214,7 +214,7 @@ t.test('a pipelined upgrade closes the connection after the pending answer', asy
   t.match(said.join(''), /^HTTP\/1\.1 200 [^]*\r\n\r\n1\n$/)
 })
 
-t.test('close() lets a pending request finish and answers 503 to later ones', async (t) => {
+t.test('close() lets a pending request finish and responds with 503 to later ones', async (t) => {
   let finish: (() => void) | undefined
   let begun: (() => void) | undefined
   const asked = new Promise<void>((resolve) => (begun = resolve))
@@ -244,7 +244,7 @@ async function raw(port: number, text: string): Promise<string> {
   return answer
 }
 
-t.test('only health checks are answered with a foreign host or without one', async (t) => {
+t.test('only health check routes accept an unknown or missing Host header', async (t) => {
   const { port } = await gatewayFor(t, { method: 'GET', anyHost: true })
   t.match(await raw(port, 'GET /x HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 204/)
   t.match(await raw(port, 'GET /x HTTP/1.1\r\nHost: balancer.example\r\nConnection: close\r\n\r\n'), /^HTTP\/1\.1 204/)
@@ -252,7 +252,7 @@ t.test('only health checks are answered with a foreign host or without one', asy
   t.match(await raw(strict.port, 'GET /x HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 403/)
 })
 
-t.test('an upgrade to another protocol than WebSocket is ignored, and the body read', async (t) => {
+t.test('an upgrade to a protocol other than WebSocket is ignored, and the body is still read', async (t) => {
   const { port } = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
   const head = 'Host: localhost\r\nContent-Type: application/json\r\nContent-Length: 8\r\n'
   const upgrade = 'Connection: Upgrade, HTTP2-Settings, close\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n'
@@ -260,7 +260,7 @@ t.test('an upgrade to another protocol than WebSocket is ignored, and the body r
   t.match(answer, /^HTTP\/1\.1 200[^]*"a task"/)
 })
 
-t.test('a WebSocket request with a body is refused, however much of the body has arrived', async (t) => {
+t.test('a WebSocket request with a body is rejected, however much of the body has arrived', async (t) => {
   const { server, port } = await gatewayFor(t, { method: 'GET' })
   const upgrade = 'Connection: Upgrade\r\nUpgrade: websocket\r\n'
   const head = `GET /x HTTP/1.1\r\nHost: localhost\r\n${upgrade}Content-Length: 4\r\n\r\n`
@@ -276,14 +276,14 @@ t.test('a WebSocket request with a body is refused, however much of the body has
   t.match(await ask({ port }, '/x'), { status: 204 }, 'after a client broke off')
 })
 
-t.test('the host in an absolute target replaces the header', async (t) => {
+t.test('the host in an absolute request target overrides the Host header', async (t) => {
   const { port } = await gatewayFor(t, { method: 'GET', handler: (e) => e.json(200, e.query('q')) })
   const rest = 'HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n'
   t.match(await raw(port, `GET http://localhost:${port}/x?q=1 ${rest}`), /^HTTP\/1\.1 200[^]*"1"/)
   t.match(await raw(port, `GET http://evil.example/x ${rest}`), /^HTTP\/1\.1 403/)
 })
 
-t.test('an idle connection stays open longer than in load balancers', async (t) => {
+t.test('the keep-alive timeout exceeds the 60 s that is typical of load balancers', async (t) => {
   const gateway = await gatewayFor(t, { method: 'GET' })
   const socket = connect(gateway.port, '127.0.0.1').setEncoding('utf8')
   t.teardown(() => socket.destroy())
@@ -292,7 +292,7 @@ t.test('an idle connection stays open longer than in load balancers', async (t) 
   t.ok(Number(/keep-alive: timeout=(\d+)/i.exec(answer)?.[1]) > 60, answer)
 })
 
-t.test('routes can begin below a path', async (t) => {
+t.test('routes can be mounted under a path prefix', async (t) => {
   const port = await gatewayFor(t, { handler: (e) => e.send(200, 'text/plain', e.root) }, { path: '/my/cluster' })
   t.match(await ask(port, '/my/cluster/x', { method: 'POST' }), { status: 200, text: '/my/cluster' })
   t.match(await ask(port, '/my/cluster'), { status: 308, headers: { location: './cluster/' } })

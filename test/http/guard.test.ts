@@ -21,7 +21,7 @@ function refusalOf(check: () => void): HTTPError | undefined {
   }
 }
 
-t.test('a request must be addressed to this peer', async (t) => {
+t.test('the Host header must refer to this peer', async (t) => {
   const guard = new Guard(local)
   const own = [
     'localhost:80',
@@ -60,7 +60,7 @@ t.test('a request must be addressed to this peer', async (t) => {
   t.doesNotThrow(() => guard.checkSource(asking({ host: '10.0.0.5' }, '::ffff:10.0.0.5')))
 })
 
-t.test('a request must not come from a foreign page', async (t) => {
+t.test('cross-origin requests are rejected', async (t) => {
   const guard = new Guard(local)
   const host = 'localhost:9000'
   for (const origin of ['http://localhost:9000', 'https://localhost:9000']) {
@@ -75,7 +75,7 @@ t.test('a request must not come from a foreign page', async (t) => {
   }
 })
 
-t.test('a page of a proxy in the option pages may send requests, from any port', async (t) => {
+t.test('origins whose host is in the pages option are allowed on any port, except for localhost', async (t) => {
   const guard = new Guard({ ...local, pages: ['proxy.example', 'localhost'] })
   const host = 'peer.example'
   for (const origin of ['https://proxy.example', 'http://Proxy.example:8080']) {
@@ -95,7 +95,7 @@ t.test('a peer on loopback without a token is writable', async (t) => {
   for (const route of [reading, writing]) t.doesNotThrow(() => guard.checkAccess(asking({}), route))
 })
 
-t.test('a peer on another address without a token is read-only', async (t) => {
+t.test('a peer on a non-loopback address without a token is read-only', async (t) => {
   const guard = new Guard({ ...local, isLocal: false })
   t.doesNotThrow(() => guard.checkAccess(asking({}), reading))
   const refused = { status: 401, headers: { 'www-authenticate': 'Bearer' } }
@@ -107,7 +107,7 @@ t.test('a peer on another address without a token is read-only', async (t) => {
   }
 })
 
-t.test('writing needs the token, and so does reading if the peer is private', async (t) => {
+t.test('writes require the token, and so do reads if the peer is private', async (t) => {
   for (const isLocal of [true, false]) {
     const guard = new Guard({ ...local, token: 'a long secret'.replaceAll(' ', '-'), isLocal })
     const authorization = 'Bearer a-long-secret'
@@ -144,7 +144,7 @@ t.test('quotes around a token are ignored', async (t) => {
   }
 })
 
-t.test('quotes count if the token would be too short without them', async (t) => {
+t.test('quotes are part of the token if it would be too short without them', async (t) => {
   const guard = new Guard({ ...local, token: '"secret"' })
   t.doesNotThrow(() => guard.checkAccess(asking({ authorization: 'Bearer "secret"' }), writing))
   t.match(

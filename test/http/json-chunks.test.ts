@@ -24,7 +24,7 @@ async function answering(t: Test, pieces: () => JSONChunks) {
   return { port: (server.address() as AddressInfo).port, answers }
 }
 
-t.test('the pieces of a value are its JSON text, with the names in the order of an object', async () => {
+t.test("streamed fragments add up to the value's JSON, with keys in object property order", async () => {
   const odd = fc.constantFrom('0', '-0', '01', '1.0', '4294967294', '4294967295', '__proto__', 'toJSON', '\ud800')
   const name = fc.oneof(odd, fc.string(), fc.nat().map(String))
   const item = fc.anything({ withBigInt: true, withMap: true, withTypedArray: true, withDate: true, maxDepth: 1 })
@@ -42,7 +42,7 @@ t.test('the pieces of a value are its JSON text, with the names in the order of 
   )
 })
 
-t.test('a large answer takes many turns, also while it adds no text', async (t) => {
+t.test('a large response is spread across event loop iterations, even while it emits no output', async (t) => {
   const perTurn: number[] = []
   let count = 0
   function* items(): Iterable<string | undefined> {
@@ -56,7 +56,7 @@ t.test('a large answer takes many turns, also while it adds no text', async (t) 
   t.ok(perTurn.length >= 6 && Math.max(...perTurn) <= 8_192, perTurn.join())
 })
 
-t.test('a large answer waits for its client, and ends when that disconnects', async (t) => {
+t.test('a large response respects backpressure, and stops when the client disconnects', async (t) => {
   let count = 0
   let isClosed = false
   function* endless(): JSONChunks {
@@ -81,7 +81,7 @@ t.test('a large answer waits for its client, and ends when that disconnects', as
   t.match(await ask({ port }, '/', { method: 'HEAD' }), { status: 200, text: '' }, 'HEAD reads only the first slice')
 })
 
-t.test('the routes stream large lists, and give small ones a length', async (t) => {
+t.test('routes stream large lists with chunked encoding, and send small ones in one piece', async (t) => {
   const peer = await served(t)
   const names = Array.from({ length: 400 }, (_, i) => (i % 2 === 0 ? `${i}`.padEnd(400, 'é') : `${1_000 - i}`))
   const expected = () => ({
@@ -102,7 +102,7 @@ t.test('the routes stream large lists, and give small ones a length', async (t) 
   }
 })
 
-t.test('a walk yields each lasting key once and ends, although keys come and go meanwhile', async (t) => {
+t.test('walkKeys() terminates and yields each surviving key once, even if keys change meanwhile', async (t) => {
   const peer = await served(t)
   const keys = ['\0first', ...Array.from({ length: 20 }, (_, i) => `key ${i}`)]
   for (const key of keys) peer.set(key, 1)

@@ -1,13 +1,13 @@
 import t from 'tap'
 import { toJSON } from '../../lib/http/json.js'
 
-t.test('toJSON equals JSON.stringify for types of JSON', async (t) => {
+t.test('toJSON() matches JSON.stringify() for JSON types', async (t) => {
   for (const value of [1, 'text', true, null, [1, [2]], { a: { b: 'c' } }]) {
     t.equal(toJSON(value), JSON.stringify(value))
   }
 })
 
-t.test('toJSON converts other types', async (t) => {
+t.test('toJSON() converts non-JSON types such as BigInt, Map, Buffer and Error', async (t) => {
   t.equal(toJSON(undefined), 'null')
   t.equal(toJSON([undefined, Number.NaN, Infinity]), '[null,null,null]')
   t.equal(toJSON(12_345_678_901_234_567_890n), '"12345678901234567890"')

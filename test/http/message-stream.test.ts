@@ -31,7 +31,7 @@ async function textOf(answer: IncomingMessage): Promise<string> {
   return text
 }
 
-t.test('the format is NDJSON or server-sent events, as accepted', async (t) => {
+t.test('the Accept header selects NDJSON or server-sent events', async (t) => {
   const ndjson = await streamTo(t, 'application/x-ndjson')
   ndjson.stream.write('chunk', { value: 'a\nb' })
   ndjson.stream.end({ ok: true })
@@ -44,7 +44,7 @@ t.test('the format is NDJSON or server-sent events, as accepted', async (t) => {
   t.equal(await textOf(events.answer), 'event: chunk\ndata: {"value":"a\\nb"}\n\n')
 })
 
-t.test('messages to a slow client are dropped beyond the maximum backlog, and counted', async (t) => {
+t.test("messages beyond a slow client's maximum backlog are dropped and counted", async (t) => {
   const { stream, answer } = await streamTo(t, 'application/x-ndjson')
   const value = 'x'.repeat(1 << 20)
   const written = Array.from({ length: 40 }, () => stream.write('chunk', { value }))

@@ -19,7 +19,7 @@ function fakeEngine() {
 
 const info = (waiting: number): QueueInfo[] => [{ name: 'a', waiting, delayed: undefined, running: 1, dead: 0 }]
 
-t.test('the engine is queried once a second for all readers', async (t) => {
+t.test('all callers share at most one engine query per second', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const query = async () => poller.query()
   const queries = [query(), query(), query()]
@@ -36,7 +36,7 @@ t.test('the engine is queried once a second for all readers', async (t) => {
   t.strictSame(await later, info(2))
 })
 
-t.test('readers wait a second for an answer, and a pending query is not repeated', async (t) => {
+t.test('callers wait at most a second for a response, and a pending query is not duplicated', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   pass(1_000)
@@ -53,7 +53,7 @@ t.test('readers wait a second for an answer, and a pending query is not repeated
   t.equal(answers.length, 2)
 })
 
-t.test('a slow engine is queried for a tenth of the time', async (t) => {
+t.test('a slow engine spends at most a tenth of the time on these queries', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   pass(500)
@@ -67,7 +67,7 @@ t.test('a slow engine is queried for a tenth of the time', async (t) => {
   t.equal(answers.length, 2)
 })
 
-t.test('a failed query resolves with undefined, and is repeated after a second', async (t) => {
+t.test('a failed query resolves with undefined, and is retried after a second', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   answers[0]?.reject(new Error('the server is gone'))
@@ -80,7 +80,7 @@ t.test('a failed query resolves with undefined, and is repeated after a second',
   t.strictSame(await again, info(1))
 })
 
-t.test('query() returns undefined without a queue, and works when one is added', async (t) => {
+t.test('query() returns undefined without a queue, and works once one is added', async (t) => {
   const { poller, answers, work } = fakeEngine()
   work.hasQueue = false
   t.equal(poller.query(), undefined)

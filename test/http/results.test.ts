@@ -20,7 +20,7 @@ t.test('a result is kept under a random token until it is removed', async (t) =>
   results.close()
 })
 
-t.test('beyond 1,000 results, the oldest finished one is dropped, and pending tasks stay', async (t) => {
+t.test('beyond 1,000 results, the oldest finished one is evicted, but never a pending task', async (t) => {
   const results = new AsyncResults()
   const all = Array.from({ length: 1_000 }, () => results.add(() => undefined))
   t.throws(() => results.add(() => undefined), { code: 'ERR_OVERLOAD' })
@@ -35,7 +35,7 @@ t.test('beyond 1,000 results, the oldest finished one is dropped, and pending ta
   results.close()
 })
 
-t.test('beyond 64 MiB, the oldest results are dropped', async (t) => {
+t.test('beyond 64 MiB, the oldest results are evicted', async (t) => {
   const results = new AsyncResults()
   const text = 'x'.repeat(30 << 20)
   const all = Array.from({ length: 3 }, () => results.add(() => undefined))

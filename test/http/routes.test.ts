@@ -35,7 +35,7 @@ t.test('a path is matched to its route and parameters', async (t) => {
   t.strictSame(routes.find('DELETE', '/state/x'), { allowed: ['GET', 'HEAD', 'PUT'] })
 })
 
-t.test('routes can be removed, and belong to one peer', async (t) => {
+t.test('each peer has its own routes, which can be removed', async (t) => {
   const [one, other] = [getPeerPort(new Telepathine(1)), getPeerPort(new Telepathine(2))]
   const off = routesOf(one).add([route('GET', '/x')])
   t.equal(routesOf(one).all.length, 1)

@@ -6,7 +6,7 @@ import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { ask, follow, served } from './fixtures/ask.js'
 
-t.test('keys of all peers can be read, and those of the answering peer written', async (t) => {
+t.test("any peer's keys can be read, and the responding peer's keys can be written", async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   t.match(await ask(a, '/state/a%2Fb', { method: 'PUT', json: { n: 1 } }), { status: 204 })
@@ -29,7 +29,7 @@ t.test('keys of all peers can be read, and those of the answering peer written',
   t.match(await ask(a, '/state/a/b', { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('events can be sent, and followed with those of the answering peer', async (t) => {
+t.test("events can be sent and streamed, including the responding peer's own events", async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const events = follow(t, b, '/events?hear=order:*&know=**', 'application/x-ndjson')
@@ -65,7 +65,7 @@ t.test('events can be sent, and followed with those of the answering peer', asyn
   t.strictSame(JSON.parse((await events.next()).value as string), { type: 'end' }, 'the peer has stopped')
 })
 
-t.test('an event can be for present peers only, or last longer', async (t) => {
+t.test('the newcomers and durationMS query parameters are passed to say()', async (t) => {
   const a = await served(t)
   const say = spy(a, 'say')
   await ask(a, '/events/order:new?newcomers=false', { method: 'POST', json: 1 })
@@ -78,7 +78,7 @@ t.test('an event can be for present peers only, or last longer', async (t) => {
   ])
 })
 
-t.test('the default format of events is server-sent events', async (t) => {
+t.test('/events streams in the server-sent events format', async (t) => {
   const a = await served(t)
   const events = follow(t, a, '/events', 'text/event-stream')
   const first = events.next()
@@ -101,14 +101,14 @@ t.test('at most 128 event streams can be open, and none of them causes a warning
   t.strictSame(warnings, [])
 })
 
-t.test('patterns that are expensive to match are refused', async (t) => {
+t.test('patterns that are empty or too expensive to match are rejected', async (t) => {
   const a = await served(t)
   for (const query of ['hear=', 'hear=**:a:**:b:**', `know=${'x'.repeat(2_000)}`, 'hear=a&'.repeat(17)]) {
     t.match(await ask(a, `/events?${query}`), { status: 400 }, query.slice(0, 20))
   }
 })
 
-t.test('the list of peers, the plain page and /readyz show who is up', async (t) => {
+t.test('/peers, the plain status page and /readyz reflect which peers are up', async (t) => {
   let wall = Date.now()
   const a = await served(t, { clock: { ...systemClock, wall: () => wall } }, ['127.0.0.1:1'])
   t.match(await ask(a, '/readyz'), { status: 503 }, 'has found no other peer')
@@ -142,7 +142,7 @@ t.test('the list of peers, the plain page and /readyz show who is up', async (t)
   t.match((await ask(a, '/')).text, /0 active connections/)
 })
 
-t.test('writing needs the token, and a peer without HTTP does not answer', async (t) => {
+t.test('writes require the token, and a peer with HTTP disabled does not respond', async (t) => {
   const guarded = await served(t, { http: { token: 'long-secret' } })
   t.match(await ask(guarded, '/state/x', { method: 'PUT', json: 1 }), { status: 401 })
   const authorization = 'Bearer long-secret'
@@ -151,7 +151,7 @@ t.test('writing needs the token, and a peer without HTTP does not answer', async
   await t.rejects(ask(silent, '/peers'))
 })
 
-t.test('the hello of the original needs the option legacy', async (t) => {
+t.test("the original library's /hello route requires the legacy option", async (t) => {
   const a = await served(t)
   t.match(await ask(a, '/hello/10.0.0.9/99', { method: 'POST', json: {} }), { status: 404 })
   const old = await served(t, { http: { legacy: true } })
@@ -168,7 +168,7 @@ t.test('/openapi.json describes the routes', async (t) => {
   t.match(json, { openapi: /^3\.1/, paths: { '/state/{key}': { get: Object, put: { security: [{ token: [] }] } } } })
 })
 
-t.test('a peer that stops closes its connections, and serves again after a start', async (t) => {
+t.test('a peer closes its HTTP connections on shutdown, and serves again after a restart', async (t) => {
   const a = await served(t)
   const idle = connect(a.port, '127.0.0.1')
   idle.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n')
@@ -182,7 +182,7 @@ async function known(peer: Telepathine, owner: string, key: string): Promise<voi
   for await (const each of peer.watch(key, { signal: AbortSignal.timeout(10_000) })) if (each.peer === owner) return
 }
 
-t.test('HEAD of a stream ends, and the connection serves the next request', async (t) => {
+t.test('a HEAD request for a stream finishes, and the connection serves the next request', async (t) => {
   const { port } = await served(t)
   const socket = connect(port, '127.0.0.1').setEncoding('utf8')
   t.teardown(() => socket.destroy())
@@ -199,7 +199,7 @@ t.test('HEAD of a stream ends, and the connection serves the next request', asyn
   t.match(text, /^HTTP\/1\.1 200[^]*text\/event-stream[^]*HTTP\/1\.1 200/)
 })
 
-t.test('health checks answer OPTIONS without a host, as HAProxy sends it', async (t) => {
+t.test('health checks respond to OPTIONS without a Host header, as HAProxy sends it', async (t) => {
   const peer = await served(t)
   const statusOf = async (path: string): Promise<string | undefined> => {
     const socket = connect(peer.port, '127.0.0.1').setEncoding('utf8')
@@ -211,7 +211,7 @@ t.test('health checks answer OPTIONS without a host, as HAProxy sends it', async
   t.strictSame(await Promise.all(['/healthz', '/readyz'].map(statusOf)), ['200', '503'])
 })
 
-t.test('a draining peer is not ready, but answers until it stops', async (t) => {
+t.test('a draining peer is not ready, but serves requests until it stops', async (t) => {
   const peer = await served(t)
   peer.set('key', 1)
   t.match(await ask(peer, '/readyz'), { status: 200 })
@@ -225,7 +225,7 @@ t.test('a draining peer is not ready, but answers until it stops', async (t) => 
   t.throws(() => peer.stop({ drainMS: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test('versions of keys begin at 2, regardless of internal entries in the log', async (t) => {
+t.test('key versions start at 2, regardless of internal entries in the log', async (t) => {
   const peer = await served(t)
   peer.set('first', 1)
   peer.set('second', 2)

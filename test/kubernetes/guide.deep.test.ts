@@ -12,7 +12,7 @@ const missing = missingPrerequisite()
 const skip = missing !== undefined && `LEFT OUT: ${missing}; run .ci/deep kubernetes as root`
 
 t.setTimeout(fileMs)
-t.test('the manifests of docs/machines.md', { skip, timeout: fileMs }, async (t) => {
+t.test('the manifests in docs/machines.md pass the operations scenarios', { skip, timeout: fileMs }, async (t) => {
   const logs = join(top, '.tap/logs/kubernetes')
   rmSync(logs, { recursive: true, force: true })
   mkdirSync(logs, { recursive: true })

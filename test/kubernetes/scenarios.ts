@@ -39,7 +39,7 @@ await scenario(
 t.jobs = 4
 
 scenario(
-  'a lone pod that two misconfigured pods outvote recovers',
+  'a lone pod recovers after two misconfigured pods outvote it',
   { namespace: 'outvoted', manifest: manifests.single },
   async (t, app) => {
     const healthy = app.running[0]!
@@ -61,25 +61,29 @@ for (const [namespace, who, manifest] of [
   ['wrong-key', 'three pods', manifests.deployment],
   ['wrong-key-single', 'an established lone pod', manifests.single],
 ] as const) {
-  scenario(`a wrong key and its undo don't affect ${who}`, { namespace, manifest }, async (t, app) => {
-    const healthy = app.running
-    await until(() => healthy.every(({ ageMs }) => ageMs > establishedMs))
-    await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
-    await until(() => app.running.length > healthy.length)
-    const misconfigured = app.running.at(-1)!
-    await until(() => misconfigured.hasStarted)
-    await sleep(faultMs)
-    await app.kubectl('rollout undo deployment/my-app')
-    await app.rolledOut()
-    t.strictSame(namesOf(app.serving), namesOf(healthy), 'no healthy pod was replaced')
-    t.strictSame(namesOf(healthy.filter(({ lostReadiness }) => lostReadiness)), [], 'they stayed ready')
-    t.notOk(misconfigured.wasReady, 'the new pod was never ready')
-    t.match(misconfigured.output, /network key/, 'its log says why')
-  })
+  scenario(
+    `deploying and rolling back a wrong network key does not affect ${who}`,
+    { namespace, manifest },
+    async (t, app) => {
+      const healthy = app.running
+      await until(() => healthy.every(({ ageMs }) => ageMs > establishedMs))
+      await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
+      await until(() => app.running.length > healthy.length)
+      const misconfigured = app.running.at(-1)!
+      await until(() => misconfigured.hasStarted)
+      await sleep(faultMs)
+      await app.kubectl('rollout undo deployment/my-app')
+      await app.rolledOut()
+      t.strictSame(namesOf(app.serving), namesOf(healthy), 'no healthy pod was replaced')
+      t.strictSame(namesOf(healthy.filter(({ lostReadiness }) => lostReadiness)), [], 'they stayed ready')
+      t.notOk(misconfigured.wasReady, 'the new pod was never ready')
+      t.match(misconfigured.output, /network key/, 'its log says why')
+    },
+  )
 }
 
 scenario(
-  'an undo replaces the misconfigured pod of a StatefulSet',
+  'a rollback replaces the misconfigured pod of a StatefulSet',
   { namespace: 'wrong-key-stateful', manifest: manifests.statefulSet },
   async (t, app) => {
     const old = app.running

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 
-t.test('with counterHandoff, a job that exits before it has joined logs the warning', async (t) => {
+t.test('with counterHandoff, a process that exits before joining logs the share growth warning', async (t) => {
   const path = await scriptFile(
     t,
     `import { Telepathine } from '${sourceOf('telepathine')}'

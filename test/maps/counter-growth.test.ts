@@ -97,7 +97,7 @@ t.test('with counterHandoff, peers that join together cause no warning', async (
 })
 
 for (const counterHandoff of [false, true]) {
-  t.test(`peers that never add don't hide the growth (counterHandoff: ${counterHandoff})`, async (t) => {
+  t.test(`peers that never increment don't hide share growth (counterHandoff: ${counterHandoff})`, async (t) => {
     const cluster = await start(14, { counterHandoff })
     cluster.sim.peers[0]!.map('large').set('key', 'x'.repeat(maxSharedBytes / 2))
     t.equal(await restartUntilWarned(cluster, { addsAt: 'ready' }), 7, 'the limit allows 13')
@@ -105,7 +105,7 @@ for (const counterHandoff of [false, true]) {
     t.ok(cluster.warnings.every((line) => remedies.test(line)))
   })
 
-  t.test(`a job that stops before it has joined gets the warning (counterHandoff: ${counterHandoff})`, async (t) => {
+  t.test(`a short-lived process that stops before joining is warned (counterHandoff: ${counterHandoff})`, async (t) => {
     const { sim, warnings } = await start(2, { counterHandoff, persistShared: 'data' })
     await Promise.all(sim.peers.map((peer) => peer.stop()))
     let runs = 0
@@ -121,7 +121,7 @@ for (const counterHandoff of [false, true]) {
   })
 }
 
-t.test('with counterHandoff, a process that adds before it has joined says so', async (t) => {
+t.test('with counterHandoff, the warning says when this process called add() before joining', async (t) => {
   const cluster = await start(2, { counterHandoff: true })
   await restartUntilWarned(cluster, { addsAt: 'ready' })
   const own = cluster.warnings.filter((line) => line.includes(`${cluster.sim.peers[1]!.name}:`))
@@ -137,7 +137,7 @@ t.test('with counterHandoff, the warning lists the other causes if this process 
     t.match(line, /although counterHandoff is on: .*exit without stop\(\).*shared\.md\)/)
 })
 
-t.test('shares that stay the same cause a warning once maps have filled half of the limit', async (t) => {
+t.test('a constant number of shares causes a warning once maps push usage to half of the limit', async (t) => {
   const { sim, warnings } = await start(8)
   for (const peer of sim.peers) addToAll(peer)
   await sim.run(checkMs)
@@ -147,7 +147,7 @@ t.test('shares that stay the same cause a warning once maps have filled half of 
   t.equal(warnings.length, 8)
 })
 
-t.test('with counterHandoff, a lone job is warned as soon as it has joined', async (t) => {
+t.test('with counterHandoff, a lone short-lived process is warned as soon as it has joined', async (t) => {
   const { sim, warnings } = await start(1, { counterHandoff: true, persistShared: 'data' })
   let runs = 0
   for (; warnings.length === 0 && runs < 12; runs++) {

@@ -13,7 +13,7 @@ import { collectGarbage } from '../fixtures/garbage.js'
 import { World } from '../fixtures/world.js'
 import { long } from '../fixtures/long.js'
 
-t.test('a counter adds up what all peers added, those that are gone included', async (t) => {
+t.test('a counter sums the increments of all peers, including departed ones', async (t) => {
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   for (let i = 0; i < 10; i++) for (const peer of [a, b, c]) peer.counter('served').add()
@@ -44,7 +44,7 @@ t.test('a counter adds up what all peers added, those that are gone included', a
   await world.stop()
 })
 
-long('after 100,000 processes, a counter refuses new ones and goes on for the others', async (t) => {
+long('at 100,000 shares, a counter rejects new processes but keeps working for existing ones', async (t) => {
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   a.counter('served').add()
@@ -61,7 +61,7 @@ long('after 100,000 processes, a counter refuses new ones and goes on for the ot
   await world.stop()
 })
 
-t.test('all peers read the same sum, bit for bit, and hear of each change', async (t) => {
+t.test('all peers read a bit-identical sum, and a change event fires for each change', async (t) => {
   const world = new World(1)
   const peers = await world.cluster(4)
   const heard: number[] = []
@@ -78,7 +78,7 @@ t.test('all peers read the same sum, bit for bit, and hear of each change', asyn
   await world.stop()
 })
 
-t.test('a counter stays finite', async (t) => {
+t.test('a counter never overflows to Infinity', async (t) => {
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)).map((peer) => peer.counter('sum')) as [Counter, Counter, Counter]
   a.add(1e308)
@@ -92,7 +92,7 @@ t.test('a counter stays finite', async (t) => {
   await world.stop()
 })
 
-t.test('a deleted counter reads 0 everywhere, and begins again', async (t) => {
+t.test('a deleted counter reads 0 everywhere, and counts up from 0 again', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)).map((peer) => peer.counter('sum')) as [Counter, Counter]
   a.add(5)
@@ -107,7 +107,7 @@ t.test('a deleted counter reads 0 everywhere, and begins again', async (t) => {
   await world.stop()
 })
 
-t.test('a counter with many shares keeps its exact sum, also without its handle', async (t) => {
+t.test('a counter with many shares keeps its exact sum, even after its handle is garbage-collected', async (t) => {
   const peer = new Telepathine(0)
   const { tables } = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   const table = tables.create('C', 'sum')

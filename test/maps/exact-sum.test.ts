@@ -6,7 +6,7 @@ import { holds } from '../fixtures/holds.js'
 
 const sumOf = (terms: readonly number[]): number => terms.reduce((sum, term) => sum.add(term), new ExactSum()).value
 
-t.test('a sum is the same in any order', async () => {
+t.test('the sum does not depend on the order of its terms', async () => {
   const term = fc.oneof(
     fc.double({ noNaN: true, noDefaultInfinity: true }),
     fc.integer().map((n) => n / 10),
@@ -20,7 +20,7 @@ t.test('a sum is the same in any order', async () => {
   )
 })
 
-t.test('a sum is rounded once', async (t) => {
+t.test('the sum is rounded only once, at the end', async (t) => {
   t.equal(sumOf([1e100, 1, -1e100]), 1)
   t.equal(sumOf([2 ** 53, 1, 2 ** -60]), 2 ** 53 + 2)
   t.equal(sumOf([1e308, 1e308, -1e308]), 1e308)

@@ -51,7 +51,7 @@ t.test('every peer reads and changes the same map', async (t) => {
   await world.stop()
 })
 
-t.test('a map survives its writers, and a newcomer gets all of it', async (t) => {
+t.test('a map outlives its writers, and a joining peer receives all of it', async (t) => {
   const world = new World(2)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   for (let i = 0; i < 50; i++) a.map('m').set(`key ${i}`, i)
@@ -70,7 +70,7 @@ t.test('a map survives its writers, and a newcomer gets all of it', async (t) =>
   await world.stop()
 })
 
-t.test('a process that crashed and starts again finds its entries', async (t) => {
+t.test('a process that crashes and restarts gets its entries back', async (t) => {
   const sim = new Simulation({ peers: 3, seed: 1 })
   await sim.run(1_000)
   for (let i = 0; i < 50; i++) sim.peers[1]?.map('m').set(`key ${i}`, i)
@@ -85,7 +85,7 @@ t.test('a process that crashed and starts again finds its entries', async (t) =>
   t.strictSame(sim.violations, [])
 })
 
-t.test('a write that replaces a known one wins, however wrong the clocks are', async (t) => {
+t.test('a write always wins over a value that the writer has seen, regardless of clock skew', async (t) => {
   const world = new World(3)
   const [a] = (await world.cluster(1)) as [Telepathine]
   const clock = { ...world.clock, wall: () => world.clock.wall() + 400 * 86_400_000 }
@@ -108,7 +108,7 @@ t.test('a write that replaces a known one wins, however wrong the clocks are', a
   await world.stop()
 })
 
-t.test('keys expire everywhere, and no earlier value returns', async (t) => {
+t.test('keys expire on all peers, and no earlier value reappears', async (t) => {
   const world = new World(4)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   a.map('m').set('x', 'for ever')
@@ -163,7 +163,7 @@ t.test('watch yields the changes that match, until the peer stops', async (t) =>
   )
 })
 
-t.test('a map works before the start and keeps the own entries over a restart', async (t) => {
+t.test('a map works before start(), and keeps locally written entries across a restart', async (t) => {
   const world = new World(6)
   const a = world.peer()
   a.map('m').set('x', 1)
@@ -181,7 +181,7 @@ t.test('a map works before the start and keeps the own entries over a restart', 
   await world.stop()
 })
 
-t.test('refuses invalid names, options and values', async (t) => {
+t.test('rejects invalid names, options and values', async (t) => {
   const world = new World(7)
   const a = world.peer()
   t.throws(() => a.map(''), { code: 'ERR_KEY' })
@@ -195,7 +195,7 @@ t.test('refuses invalid names, options and values', async (t) => {
   t.equal(a.map('m').size, 0)
 })
 
-t.test('an error in a handler goes to the peer, and the others still run', async (t) => {
+t.test('an error in a change handler is emitted on the peer, and other handlers still run', async (t) => {
   const world = new World(8)
   const a = world.peer()
   const errors: Error[] = []
@@ -211,7 +211,7 @@ t.test('an error in a handler goes to the peer, and the others still run', async
   t.strictSame([errors.map(({ message }) => message), calls], [['mine'], 2])
 })
 
-t.test('the writer hears each of its changes with the value that it wrote', async (t) => {
+t.test('the writer gets a change event with the written value for each of its own writes', async (t) => {
   const world = new World(1)
   const [peer] = (await world.cluster(1)) as [Telepathine]
   const roles = peer.map('roles')
@@ -230,7 +230,7 @@ t.test('the writer hears each of its changes with the value that it wrote', asyn
   await world.stop()
 })
 
-t.test('a map has values, forEach and clear, and reports each deletion once', async (t) => {
+t.test('a map supports values, forEach and clear, and reports each deletion once', async (t) => {
   const world = new World(1)
   const [first, second] = (await world.cluster(2)).map((peer) => peer.map<number>('m')) as [SharedMap, SharedMap]
   first.set('a', 1)
@@ -264,7 +264,7 @@ t.test('a map has values, forEach and clear, and reports each deletion once', as
   await world.stop()
 })
 
-t.test('a deletion wins over an earlier value that had not arrived', async (t) => {
+t.test('a deletion wins over an earlier write that had not arrived yet', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(1_000)
   sim.partition([0], [1])
@@ -279,7 +279,7 @@ t.test('a deletion wins over an earlier value that had not arrived', async (t) =
   )
 })
 
-t.test('no old value returns after a lifetime, however often that was renewed', async (t) => {
+t.test('an old value does not reappear after a TTL expires, even if the TTL was renewed', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [a, b] = sim.peers.map((peer) => peer.map('m')) as [SharedMap, SharedMap]
   a.set('key', 'old')
@@ -292,7 +292,7 @@ t.test('no old value returns after a lifetime, however often that was renewed', 
   t.strictSame([a.get('key'), b.get('key')], [undefined, undefined])
 })
 
-t.test('a value that expires on its way still replaces the one before it', async (t) => {
+t.test('a value that expires in transit still replaces the previous value', async (t) => {
   const sim = new Simulation({ peers: 5 })
   await sim.run(1_000)
   sim.peers[0]?.map('m').set('key', 'old')
@@ -306,7 +306,7 @@ t.test('a value that expires on its way still replaces the one before it', async
   )
 })
 
-t.test('after stop() a map reads as it last was, and the next start reports what changed meanwhile', async (t) => {
+t.test('a map keeps its contents after stop(), and the next start reports the changes since then', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   for (const key of ['stays', 'goes']) a.map('m').set(key, 1)

@@ -13,7 +13,7 @@ function reported(presence: Presence): string[] {
   return seen
 }
 
-t.test('entries appear on every peer until they end', async (t) => {
+t.test('entries are visible on every peer until they are removed', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const seen = [a, b].map((peer) => reported(peer.presence('users')))
@@ -52,7 +52,7 @@ t.test('entries appear on every peer until they end', async (t) => {
   await world.stop()
 })
 
-t.test('entries of a peer end with it, and return when it starts again', async (t) => {
+t.test("a peer's entries are removed when it stops, and return when it restarts", async (t) => {
   const world = new World(2)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const seen = reported(b.presence('users'))
@@ -69,43 +69,46 @@ t.test('entries of a peer end with it, and return when it starts again', async (
   await world.stop()
 })
 
-t.test('size counts the names of list(), also while the entries of a stopped peer are being removed', async (t) => {
-  const world = new World(3)
-  const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
-  const users = b.presence('users')
-  t.equal(users.size, 0)
-  // Use more entries than a single slice can remove.
-  const count = thresholds.sliceSteps * 2 + 10
-  for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
-  const [first, second] = [users.track('u0'), users.track('u0')]
-  await world.until(() => users.list().size === count)
-  t.equal(users.size, count)
-  const sizes: number[] = []
-  users.once('leave', () => {
-    sizes.push(users.size)
-    const end = users.track(`u${count - 1}`)
-    sizes.push(users.size)
-    end()
-    sizes.push(users.size)
-  })
-  await world.settle(a.stop())
-  await world.run(50)
-  t.strictSame([...sizes, users.size], [1, 2, 1, 1])
-  first()
-  t.equal(users.size, 1)
-  second()
-  t.equal(users.size, 0)
-  await world.stop()
-})
+t.test(
+  "size matches the number of names in list(), even while a stopped peer's entries are being removed",
+  async (t) => {
+    const world = new World(3)
+    const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
+    const users = b.presence('users')
+    t.equal(users.size, 0)
+    // Use more entries than a single slice can remove.
+    const count = thresholds.sliceSteps * 2 + 10
+    for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
+    const [first, second] = [users.track('u0'), users.track('u0')]
+    await world.until(() => users.list().size === count)
+    t.equal(users.size, count)
+    const sizes: number[] = []
+    users.once('leave', () => {
+      sizes.push(users.size)
+      const end = users.track(`u${count - 1}`)
+      sizes.push(users.size)
+      end()
+      sizes.push(users.size)
+    })
+    await world.settle(a.stop())
+    await world.run(50)
+    t.strictSame([...sizes, users.size], [1, 2, 1, 1])
+    first()
+    t.equal(users.size, 1)
+    second()
+    t.equal(users.size, 0)
+    await world.stop()
+  },
+)
 
-long('an entry leaves without a look at the others of its name', async (t) => {
+long('removing an entry does not scan the other entries with the same name', async (t) => {
   const list = new World(1).peer().presence('room')
   const ends = Array.from({ length: 50_000 }, (_, i) => list.track('everyone', i))
   for (const end of ends.slice(0, -1)) end()
   t.match(list.get('everyone'), [{ meta: 49_999 }])
 })
 
-t.test('a peer that stops while the entries of another are about to return leaves no timer', async (t) => {
+t.test("a peer that stops while another peer's entries are being restored leaks no timer", async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   await sim.run(1_000)
@@ -121,7 +124,7 @@ t.test('a peer that stops while the entries of another are about to return leave
   t.strictSame(sim.violations, [])
 })
 
-t.test('a peer returns with the entries that it has now, whatever it did while it was cut off', async (t) => {
+t.test("after a partition, a peer's entries reflect the changes that it made while disconnected", async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(1_000)
   const [here, there] = sim.peers.map((peer) => peer.presence('p')) as [Presence, Presence]

@@ -44,7 +44,7 @@ t.test('a large map or list prints its first entries, and reads no others', asyn
   t.equal(read, 100)
 })
 
-t.test('printing follows the depth, as for a Map', async (t) => {
+t.test('inspect() respects the depth option, as it does for a Map', async (t) => {
   const map = new World().peer().map('m')
   map.set('k', { a: { b: 1 } })
   t.equal(inspect({ map }), "{ map: SharedMap(1) 'm' { 'k' => { a: [Object] } } }")
@@ -52,7 +52,7 @@ t.test('printing follows the depth, as for a Map', async (t) => {
   t.match(inspect({ map }, { depth: null }), '{ a: { b: 1 } }')
 })
 
-t.test('a proxy or an heir of a shared object prints without an error', async (t) => {
+t.test('a proxy, derived object or prototype of a shared object prints without throwing', async (t) => {
   const peer = new World().peer()
   for (const each of [peer.map('m'), peer.counter('c'), peer.presence('p')]) {
     for (const other of [new Proxy(each, {}), Object.create(each), Object.getPrototypeOf(each)]) {

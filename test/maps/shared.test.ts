@@ -12,7 +12,7 @@ function withCounters(...names: string[]) {
   return { peer, shared, tables: [...shared.tables.peer.gossip.tables.ofKind('C')] }
 }
 
-t.test('counters are counted without their names, and listed one by one', async (t) => {
+t.test('counterCount reads no names, and counterNames() reads them lazily', async (t) => {
   const { peer, shared, tables } = withCounters('a', 'b', 'c')
   peer.map('no counter').set('x', 1)
   let reads = 0
@@ -31,7 +31,7 @@ t.test('counters are counted without their names, and listed one by one', async 
   t.strictSame([...shared.counterNames()], ['a', 'b', 'c'])
 })
 
-t.test('the list of counter names ends although counters are added meanwhile', async (t) => {
+t.test('iterating counterNames() terminates even if counters are added meanwhile', async (t) => {
   const { peer, shared } = withCounters('a', 'b')
   const names: string[] = []
   for (const name of shared.counterNames()) {
@@ -47,7 +47,7 @@ t.test('an unknown counter has no value, and reading does not create it', async 
   t.equal(shared.counterCount, 1)
 })
 
-t.test('names that take nearly as much memory as maxSharedBytes cause a warning, and no refusal', async (t) => {
+t.test('names that use nearly maxSharedBytes of memory cause a warning, but writes still succeed', async (t) => {
   const peer = new Telepathine(0, [], { maxSharedBytes: 1 << 20 })
   const add = (count: number) => async (): Promise<void> => {
     for (let i = 0; i < count; i++) peer.counter(`article ${i}`).add()
@@ -58,7 +58,7 @@ t.test('names that take nearly as much memory as maxSharedBytes cause a warning,
   t.equal(peer.counter('article 2999').value, 1)
 })
 
-t.test('mapNames() and counterNames() list what the HTTP routes list', async (t) => {
+t.test('mapNames() and counterNames() return the same names as the HTTP routes', async (t) => {
   const peer = await new Telepathine(0, [], { http: true }).start().ready()
   t.teardown(() => peer.stop())
   for (const name of ['used', 'emptied']) peer.map(name).set('key', 1)

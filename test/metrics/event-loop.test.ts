@@ -21,7 +21,7 @@ const rounds = (n: number): Promise<void> =>
     immediate(n)
   })
 
-t.test('a blocked event loop shows in the highest quantile, and stays in the totals', async (t) => {
+t.test('a blocked event loop appears in the highest quantile and stays in the totals', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   const loop = new EventLoopMonitor()
   t.teardown(() => {
@@ -46,7 +46,7 @@ t.test('a blocked event loop shows in the highest quantile, and stays in the tot
   t.ok(active?.type === 'counter' && [...active.read()].every(([, seconds]) => seconds > 0.1))
 })
 
-t.test('a stall shows if the window ends right after it, or began right before it', async (t) => {
+t.test('a stall is recorded even if it occurs just before or just after the window rotates', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   t.teardown(() => clock.restore())
   for (const steps of [

@@ -54,7 +54,7 @@ function valueOf(found: readonly Exposed[], name: string, labels: Readonly<Recor
   return sample.value
 }
 
-t.test('the exposition is valid, follows the conventions, and leaves the global registry alone', async (t) => {
+t.test('the output is valid, follows Prometheus conventions and does not use the global registry', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('a', () => 1)
   await crew.sim.run(100)
@@ -71,7 +71,7 @@ t.test('the exposition is valid, follows the conventions, and leaves the global 
   t.strictSame(globalRegistry.getMetricsAsArray(), [])
 })
 
-t.test('metrics count writes, calls and traffic of a peer', async (t) => {
+t.test("metrics count a peer's writes, calls and traffic", async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve('double', (n: number) => {
     if (n < 0) throw new RangeError('too small')
@@ -133,7 +133,7 @@ t.test('metrics count a crashed peer as dead and failed', async (t) => {
   t.equal(valueOf(found, 'member_changes_total', { change: 'failed' }), 1)
 })
 
-t.test('metrics count running and waiting calls, refusals of busy workers, and retries', async (t) => {
+t.test('metrics count running and waiting calls, rejections by busy workers, and retries', async (t) => {
   const crew = await Crew.of(3)
   for (const worker of [1, 2]) {
     crew.work(worker).serve('slow', () => crew.sleep(worker, 50), { concurrency: 1, queue: 1 })
@@ -158,7 +158,7 @@ t.test('metrics count running and waiting calls, refusals of busy workers, and r
   t.ok(ofWorkers(after, 'serves_total', { outcome: 'ERR_BUSY' }) >= 4)
 })
 
-t.test('at most 64 services and apps have their own label, with any characters in their names', async (t) => {
+t.test('at most 64 services and apps get their own label, and names may contain any character', async (t) => {
   const crew = await Crew.of(2)
   const families = [
     ...everything(crew.peer(0)),
@@ -183,7 +183,7 @@ t.test('at most 64 services and apps have their own label, with any characters i
   t.equal(valueOf(found, 'app_failures_total', { app: '_other' }), 136)
 })
 
-t.test('losses, warnings and the outcomes of known services and apps start at 0', async (t) => {
+t.test('counters for losses, warnings and the outcomes of known services and apps start at 0', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('mail', (isBad: boolean) => {
     if (isBad) throw new Error('no such mailbox')
@@ -233,7 +233,7 @@ t.test('a loss with an unexpected code is exported too', async (t) => {
   t.equal(valueOf(await exposed(everything(crew.peer(0))), 'losses_total', { what: 'files', code: 'ERR_PORT' }), 3)
 })
 
-t.test('zeros stay within the limit of 64 services, and make room for services that are called', async (t) => {
+t.test('zero-valued series respect the 64-service limit and give way to services that are called', async (t) => {
   const crew = await Crew.of(2)
   for (let i = 0; i < 100; i++) crew.work(1).serve(`service ${i}`, () => i)
   await crew.sim.run(100)
@@ -246,7 +246,7 @@ t.test('zeros stay within the limit of 64 services, and make room for services t
   t.equal(valueOf(found, 'serves_total', { service: '_other', outcome: 'ERR_HANDLER' }), 0)
 })
 
-t.test('the parser and the checks of these tests find faults', async (t) => {
+t.test('the parser and linter used by these tests detect invalid output', async (t) => {
   const bad = (family: Family): Promise<string[]> => exposed([family]).then((found) => found.flatMap(lint))
   t.match(await bad(counter('things', 'x', [], () => [[{}, 1]])), [/without _total/])
   t.match(await bad(counter('took_ms_total', 'x', [], () => [[{}, 1]])), [/base unit/])
@@ -277,7 +277,7 @@ t.test('docs/metrics.md lists all metrics with their types and labels, and no ot
   )
 })
 
-t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
+t.test('the Grafana dashboard uses every metric, and only metrics and labels that exist', async (t) => {
   const crew = await Crew.of(1)
   const families = new Map(everything(crew.peer(0)).map((family) => [family.name, family]))
   const dashboard = JSON.parse(readFileSync(join(docs, 'grafana.json'), 'utf8')) as {

@@ -20,7 +20,7 @@ async function exposed(found: Promise<readonly QueueInfo[] | undefined> | undefi
   )
 }
 
-t.test('jobs are counted by service and state, as far as the engine reports them', async (t) => {
+t.test('jobs are counted by service and state, omitting counts that the engine does not report', async (t) => {
   t.strictSame(
     await exposed(
       Promise.resolve([
@@ -39,15 +39,15 @@ t.test('jobs are counted by service and state, as far as the engine reports them
   )
 })
 
-t.test('queue_up is 0 and queue_jobs absent if the engine does not answer', async (t) => {
+t.test('queue_up is 0 and queue_jobs is absent if the engine does not respond', async (t) => {
   t.strictSame(await exposed(Promise.resolve(undefined)), new Map([['queue_up', 0]]))
 })
 
-t.test('both metrics are absent without a queue', async (t) => {
+t.test('queue_up and queue_jobs are absent without a queue', async (t) => {
   t.strictSame(await exposed(undefined), new Map())
 })
 
-t.test('at most 64 services have their own label, and the others share one', async (t) => {
+t.test('at most 64 services have their own label, and the rest share _other', async (t) => {
   const found = await exposed(
     Promise.resolve(
       Array.from({ length: 100 }, (_, i) => {

@@ -67,7 +67,7 @@ t.test('a file reaches all subscribers of its domain unchanged', async (t) => {
   t.strictSame(await sender.broadcast_file('empty', { domain: 'nobody' }), { bytes: 0, delivered: [], missing: [] })
 })
 
-t.test('no destination leads outside the folder', async (t) => {
+t.test('rejects destinations outside file_root, and invalid sizes', async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [to, outside] = [await folder(t), await folder(t)]
   await symlink(outside, join(to, 'link'))
@@ -107,7 +107,7 @@ t.test('no destination leads outside the folder', async (t) => {
   await work.stop()
 })
 
-t.test('invalid files, domains and subscriptions are refused', async (t) => {
+t.test('rejects invalid files, domains and subscriptions', async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const from = await folder(t)
   await writeFile(join(from, 'file'), '12345')
@@ -139,7 +139,7 @@ async function pair(t: Test, reader: FileReader) {
   return { sender: new Agent(a, { file_root: from }), receiver: b.name, from, work: new Dispatcher(a) }
 }
 
-t.test('a burst of files just before stop arrives completely, each with the meta of its call', async (t) => {
+t.test('delivers every file in a burst just before stop(), each with its own meta', async (t) => {
   const metas: number[] = []
   const { sender } = await pair(t, (_, __, meta) => void metas.push((meta as { id: number }).id))
   const meta = { id: 0 }
@@ -150,14 +150,14 @@ t.test('a burst of files just before stop arrives completely, each with the meta
   t.equal(metas.toSorted((x, y) => x - y).join(), ids.join())
 })
 
-t.test('files for one destination arrive in the order of their broadcasts', async (t) => {
+t.test('files for the same destination arrive in broadcast order', async (t) => {
   const sizes: number[] = []
   const { sender } = await pair(t, (data) => void sizes.push(data.length))
   await Promise.all(['large', 'small'].map((name) => sender.broadcast_file(name, { destination: 'same' })))
   t.strictSame(sizes, [1 << 20, 5])
 })
 
-t.test('a file that is rewritten while it waits is reported, and one that grows arrives as it was', async (t) => {
+t.test('reports a queued file that is rewritten, and sends the original part of one that grows', async (t) => {
   const read = new Map<string, string>()
   const held: (() => void)[] = []
   const { sender, receiver, from, work } = await pair(t, (data, destination) => {
@@ -180,14 +180,14 @@ t.test('a file that is rewritten while it waits is reported, and one that grows 
   t.strictSame([read.get('small'), read.get('log')], [undefined, 'first'])
 })
 
-t.test('a file that is sent right after the start reaches the subscribers', async (t) => {
+t.test('a file sent immediately after startup reaches its subscribers', async (t) => {
   const { receiver, from } = await pair(t, () => undefined)
   const peer = await new Telepathine(0, [receiver]).start().ready()
   t.teardown(() => peer.stop())
   t.strictSame((await new Agent(peer).broadcast_file(join(from, 'small'))).delivered, [receiver])
 })
 
-t.test('the copy of a private file is private', { skip: isWindows }, async (t) => {
+t.test('the copy of a private file keeps mode 600', { skip: isWindows }, async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [from, to] = [await folder(t), await folder(t)]
   await writeFile(join(from, 'key'), 'secret', { mode: 0o600 })

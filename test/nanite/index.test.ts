@@ -68,7 +68,7 @@ t.test('least_loaded breaks ties by pending requests, and puts incomparable stat
   t.strictSame(new Map([...counts].sort()), new Map([0, 1, 2].map((i) => [cluster.name(i), 3])))
 })
 
-t.test('all asks every agent, random reaches each in time, and rr alternates by route', async (t) => {
+t.test('all selects every agent, random eventually reaches each one, and rr rotates per route', async (t) => {
   const cluster = await SimulatedAgents.of(3)
   const names = [0, 1, 2].map((i) => cluster.name(i))
   const { outcomes } = cluster.ask('/mock/list', '', 'all')
@@ -131,7 +131,7 @@ t.test('a selector function receives candidates with status, services and tags',
   )
 })
 
-t.test('target and tags restrict the agents, and an unknown target fails at once', async (t) => {
+t.test('target and tags filter the agents, and an unknown target fails immediately', async (t) => {
   const cluster = await SimulatedAgents.of(3, (i) => ({ tags: i === 0 ? ['a'] : ['a', 'b'] }))
   for (const i of [2, 0, 1]) {
     const { results } = await cluster.answer('/mock/list', '', { target: cluster.name(i) })
@@ -151,7 +151,7 @@ t.test('target and tags restrict the agents, and an unknown target fails at once
   t.strictSame(await by(['c']), [cluster.name(0)])
 })
 
-t.test('a request without an agent returns false, and does not call back', async (t) => {
+t.test("a request that no agent serves returns false and doesn't call back", async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const { token, outcomes } = cluster.ask('/nobody/knows')
   t.equal(token, false)
@@ -162,7 +162,7 @@ t.test('a request without an agent returns false, and does not call back', async
 })
 
 for (const silent of [false, true]) {
-  t.test(`an agent that is ${silent ? 'silent' : 'killed'} is not chosen until it is back`, async (t) => {
+  t.test(`doesn't select an agent that is ${silent ? 'unresponsive' : 'killed'} until it returns`, async (t) => {
     const told: string[] = []
     const tell = (what: string) => (identity: string) => void told.push(`${what} ${identity}`)
     const callbacks = { register: tell('register'), unregister: tell('unregister'), timeout: tell('timeout') }
@@ -182,7 +182,7 @@ for (const silent of [false, true]) {
   })
 }
 
-t.test('an agent killed during a request is reported as missing, with the results of the others', async (t) => {
+t.test('reports an agent killed during a request as missing, and returns the other results', async (t) => {
   const cluster = await SimulatedAgents.of(3)
   const { outcomes } = cluster.ask('/mock/late', 2_000, 'all')
   await cluster.sim.run(100)
@@ -193,7 +193,7 @@ t.test('an agent killed during a request is reported as missing, with the result
   t.strictSame(outcomes[0]?.job.missing, [{ agent: cluster.name(1), reason: 'ERR_PEER_LOST' }])
 })
 
-t.test('an agent without an answer in time is reported as missing, and a later answer ignored', async (t) => {
+t.test('reports an agent that times out as missing, and ignores its late response', async (t) => {
   const cluster = await SimulatedAgents.of(2)
   const began = cluster.sim.now()
   const { outcomes } = cluster.ask('/mock/late', 500, { selector: 'all', timeout: 300 })
@@ -213,7 +213,7 @@ t.test('an agent without an answer in time is reported as missing, and a later a
   t.match(long.outcomes[0]?.job.missing, [{ reason: 'ERR_TIMEOUT' }], '30 s unless said otherwise')
 })
 
-t.test('a push runs at one agent, without a result', async (t) => {
+t.test('a push runs on the selected agents and returns no result', async (t) => {
   const cluster = await SimulatedAgents.of(3)
   t.equal(cluster.mapper.push('/mock/echo', 'pushed'), true)
   t.equal(cluster.mapper.push('/mock/boom', 'who cares'), true)
@@ -257,7 +257,7 @@ t.test('an exception in an action is reported in the result and to on_exception'
   t.strictSame((await cluster.answer('/careful/list')).results, { [name]: [1, 2, 3] })
 })
 
-t.test('intermediate results arrive by key, before the result', async (t) => {
+t.test('delivers intermediate results by key before the final result', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const told: unknown[][] = []
   const { results, job } = await cluster.answer('/mock/yields', '', {
@@ -280,7 +280,7 @@ t.test('intermediate results arrive by key, before the result', async (t) => {
   t.equal(job.intermediateState, job.intermediate_state)
 })
 
-t.test('offline_failsafe keeps a request until an agent can serve it', async (t) => {
+t.test('offline_failsafe holds a request until an agent can serve it', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   class Later extends Actor {
     static expose = ['run']
@@ -322,7 +322,7 @@ t.test('a waiting request is sent as soon as an agent joins', async (t) => {
   )
 })
 
-t.test('several mappers on one peer or more receive their own results', async (t) => {
+t.test('mappers on the same or different peers each receive their own results', async (t) => {
   const cluster = await SimulatedAgents.of(3)
   const others = [cluster.peer(3), cluster.peer(0), cluster.sim.add()]
   const mappers = [cluster.mapper, ...others.map((peer) => new Mapper(peer))]
@@ -340,7 +340,7 @@ t.test('several mappers on one peer or more receive their own results', async (t
   t.strictSame(cluster.sim.violations, [])
 })
 
-t.test('a request that is not authorized is denied without running the action', async (t) => {
+t.test('denies an unauthorized request without running the action', async (t) => {
   const cluster = await SimulatedAgents.of(2)
   const seen: unknown[] = []
   cluster.agent(0).register_security({
@@ -366,7 +366,7 @@ t.test('a request that is not authorized is denied without running the action', 
   t.strictSame((await cluster.answer('/mock/echo', 'fine', { target: first })).results, { [first]: 'fine' })
 })
 
-t.test('an agent that stops finishes its running requests, and accepts no others', async (t) => {
+t.test('an agent that is shutting down finishes running requests and rejects new ones', async (t) => {
   const told: string[] = []
   const unregister = (identity: string): void => void told.push(identity)
   const cluster = await SimulatedAgents.of(2, undefined, { callbacks: { unregister } })
@@ -392,7 +392,7 @@ t.test('an agent that stops finishes its running requests, and accepts no others
   t.strictSame(cluster.peer(0).keys(), [])
 })
 
-t.test('a request that an agent refuses is served by another one', async (t) => {
+t.test('retries a request on another agent if the first one rejects it', async (t) => {
   const cluster = await SimulatedAgents.of(2, (i) => ({ status_proc: () => i }))
   void cluster.agent(0).stop()
   const { outcomes } = cluster.ask('/mock/list')
@@ -400,7 +400,7 @@ t.test('a request that an agent refuses is served by another one', async (t) => 
   t.strictSame(outcomes[0]?.results, { [cluster.name(1)]: [1, 2, 3] })
 })
 
-t.test('request returns before it calls back', async (t) => {
+t.test('request() returns before its callback is called', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const local = new Mapper(cluster.peer(0))
   for (const mapper of [cluster.mapper, local]) {
@@ -421,7 +421,7 @@ t.test('request returns before it calls back', async (t) => {
   }
 })
 
-t.test('the same seed gives the same run', async (t) => {
+t.test('the same seed produces the same simulation trace', async (t) => {
   const run = async (): Promise<string> => {
     const cluster = await SimulatedAgents.of(3, undefined, undefined, { loss: 0.05 })
     for (let i = 0; i < 20; i++) cluster.ask('/mock/echo', i, i % 2 === 0 ? 'random' : 'least_loaded')

@@ -15,15 +15,15 @@ const prefixes = {
 }
 
 for (const [name, prefix] of Object.entries(prefixes)) {
-  t.test(`${name} is ${prefix}`, async (t) => t.equal(defaultPrefix(name), prefix))
+  t.test(`converts the class name ${name} to the prefix ${prefix}`, async (t) => t.equal(defaultPrefix(name), prefix))
 }
 
-t.test('routes have single slashes', async (t) => {
+t.test('collapses repeated slashes in routes', async (t) => {
   t.equal(toRoute('foo', 'bar'), '/foo/bar')
   t.equal(toRoute('/foo//baz/', 'bar'), '/foo/baz/bar')
 })
 
-t.test('invalid prefixes and routes are refused', async (t) => {
+t.test('rejects invalid prefixes and routes', async (t) => {
   t.equal(checkPrefix('/foo//bar/'), 'foo/bar')
   for (const none of ['', '/', 5, undefined, 'x'.repeat(2_000)]) {
     t.throws(() => checkPrefix(none), { code: 'ERR_KEY', message: /^prefix must be / })

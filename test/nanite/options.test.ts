@@ -4,7 +4,7 @@ import { parseAgentOptions, parseMapperOptions, parseRequestArguments } from '..
 import { Simulation } from '../../simulation/index.js'
 import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 
-t.test('options have names in snake_case and camelCase', async (t) => {
+t.test('accepts option names in both snake_case and camelCase', async (t) => {
   t.match(parseAgentOptions({ ping_time: 2, file_root: 'x', max_file_bytes: 5 }), {
     pingMs: 2_000,
     fileRoot: 'x',
@@ -22,7 +22,7 @@ t.test('options have names in snake_case and camelCase', async (t) => {
   t.throws(() => parseAgentOptions({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /specified twice/ })
 })
 
-t.test('the payload, the options and the callback of a request are optional', async (t) => {
+t.test("a request's payload, options and callback are all optional", async (t) => {
   const callback = (): void => undefined
   const selector = (): void => undefined
   t.strictSame(parseRequestArguments([]), { payload: '', how: undefined, callback: undefined })
@@ -54,7 +54,7 @@ const wrong: readonly object[] = [
   { nonsense: 1 },
 ]
 for (const options of wrong) {
-  t.test(`an agent refuses ${JSON.stringify(options)}`, async (t) => {
+  t.test(`an agent rejects the options ${JSON.stringify(options)}`, async (t) => {
     t.throws(() => new Agent(peer as never, options), { code: 'ERR_OPTION' })
   })
 }
@@ -69,7 +69,7 @@ for (const options of [
   { callbacks: 5 },
   { persistent: 1 },
 ]) {
-  t.test(`a mapper refuses ${JSON.stringify(options)}`, async (t) => {
+  t.test(`a mapper rejects the options ${JSON.stringify(options)}`, async (t) => {
     t.throws(() => new Mapper(peer as never, options as object), { code: 'ERR_OPTION' })
   })
 }
@@ -87,14 +87,14 @@ for (const how of [
   { intermediate_handler: { a: 5 } },
   { nonsense: 1 },
 ]) {
-  t.test(`a request refuses ${JSON.stringify(how)}`, async (t) => {
+  t.test(`request() rejects the options ${JSON.stringify(how)}`, async (t) => {
     const mapper = new Mapper(peer as never)
     t.throws(() => mapper.request('/a/b', '', how as 'rr'), { code: 'ERR_OPTION' })
     await mapper.stop()
   })
 }
 
-t.test('an invalid peer and a second agent for a peer are refused', async (t) => {
+t.test('rejects an invalid peer, and a second agent on the same peer', async (t) => {
   for (const none of [undefined, null, {}, 'peer', 9000]) {
     t.throws(() => new Agent(none as never), { code: 'ERR_OPTION', message: /^peer must be a Telepathine, got / })
     t.throws(() => new Mapper(none as never), { code: 'ERR_OPTION', message: /^peer must be / })
@@ -108,7 +108,7 @@ t.test('an invalid peer and a second agent for a peer are refused', async (t) =>
   t.strictSame(results, { [cluster.name(0)]: [1, 2, 3] }, 'another agent can follow after a stop')
 })
 
-t.test('an invalid status, tag or security is refused', async (t) => {
+t.test('rejects an invalid status_proc, tag, security policy or grace', async (t) => {
   const {
     agents: [agent],
   } = await SimulatedAgents.of(1)

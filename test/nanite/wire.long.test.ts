@@ -18,7 +18,7 @@ for (const { version, commit } of besideReleases) {
     ['an agent', released, present, 2_000],
     ['a mapper', present, released, 1_000],
   ] as const) {
-    t.test(`pushes, requests and files pass with ${role} of release ${version}`, async (t) => {
+    t.test(`exchanges pushes, requests and files with ${role} from release ${version}`, async (t) => {
       const a = await new ofAgent.Telepathine(0).start().ready()
       const b = await new ofMapper.Telepathine(0, [a.name]).start().ready()
       t.teardown(() => Promise.all([a.stop(), b.stop()]))

@@ -3,7 +3,7 @@ import { descriptorShortage } from '../../lib/net/descriptors.js'
 import { isWindows } from '../fixtures/platform.js'
 import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 
-t.test('a process with free descriptors has no shortage', async (t) => {
+t.test('reports no shortage while file descriptors are available', async (t) => {
   t.equal(descriptorShortage(), undefined)
 })
 

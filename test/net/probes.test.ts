@@ -30,19 +30,19 @@ async function proxy(t: Test, serve: (socket: Socket, count: number) => void) {
   return accepted
 }
 
-t.test('a process is gone if a proxy closes or resets two probes', async (t) => {
+t.test('a process is considered dead if a proxy closes or resets two probes', async (t) => {
   const { transport } = await openTransport(t, patient)
   const closing = await proxy(t, (socket) => socket.end('no server is available'))
   t.strictSame([await transport.mayRun(closing.name), closing.count], [false, 2])
   t.notOk(await transport.mayRun((await proxy(t, (socket) => socket.resetAndDestroy())).name))
 })
 
-t.test('a process is gone behind a proxy that looks for it only after the first bytes', async (t) => {
+t.test('a dead process is detected behind a proxy that connects only after the first bytes', async (t) => {
   const { transport } = await openTransport(t, patient)
   t.notOk(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
 })
 
-t.test('an encrypted peer sends no byte, for which a proxy of TLS would close its probe', async (t) => {
+t.test('with encryption, a probe sends no bytes, because a TLS proxy would close the connection', async (t) => {
   const { transport } = await openTransport(
     t,
     { dialTimeoutMs: 200 },
@@ -51,7 +51,7 @@ t.test('an encrypted peer sends no byte, for which a proxy of TLS would close it
   t.ok(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
 })
 
-t.test('a peer neither closes nor reports the first bytes of a probe', async (t) => {
+t.test('a peer neither closes a probe connection nor reports its first bytes', async (t) => {
   const [prober, other] = [
     await openTransport(t, { dialTimeoutMs: 200 }),
     await openTransport(t, { helloTimeoutMs: 600_000 }),
@@ -60,12 +60,12 @@ t.test('a peer neither closes nor reports the first bytes of a probe', async (t)
   t.strictSame(other.events, [])
 })
 
-t.test('a process may run if the second probe stays open', async (t) => {
+t.test('a process is considered possibly alive if the second probe stays open', async (t) => {
   const { transport } = await openTransport(t, { dialTimeoutMs: 200 })
   t.ok(await transport.mayRun((await proxy(t, (socket, count) => count === 1 && socket.end())).name))
 })
 
-t.test('a close that the prober reads after dialMs does not count', async (t) => {
+t.test('a close that the prober notices only after dialMs is ignored', async (t) => {
   const { transport } = await openTransport(t, patient)
   let stalledMs = 0
   const now = performance.now.bind(performance)
@@ -78,7 +78,7 @@ t.test('a close that the prober reads after dialMs does not count', async (t) =>
   t.ok(await transport.mayRun(late.name))
 })
 
-t.test('a peer at its limit of connections may run while it is live or connected', async (t) => {
+t.test('a peer at its connection limit is not considered dead while it is live or connected', async (t) => {
   const { transport } = await openTransport(t, patient)
   const [full, connected] = [await openTransport(t, { maxInbound: 0 }), await openTransport(t, { maxInbound: 1 })]
   t.ok(await transport.mayRun(full.name, () => true))

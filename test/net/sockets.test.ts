@@ -35,8 +35,12 @@ const certified = {
   open: () => ({ security: new Certificates(certificatesOf('one'), '127.0.0.1'), udp: false }),
   datagramOverheadBytes: undefined,
 }
-await t.test('with a network key', (t) => transportContract(() => new SocketTransport(), keyed, t))
-await t.test('with certificates', (t) => transportContract(() => new SocketTransport(), certified, t))
+await t.test('satisfies the transport contract with a network key', (t) =>
+  transportContract(() => new SocketTransport(), keyed, t),
+)
+await t.test('satisfies the transport contract with certificates', (t) =>
+  transportContract(() => new SocketTransport(), certified, t),
+)
 
 const openTransport = async (t: Test, options: Partial<OpenOptions> = {}, limits: Partial<SocketLimits> = {}) => {
   const transport = await new RecordingTransport(new SocketTransport(limits)).open(options)
@@ -79,7 +83,7 @@ const ignoring: TransportHandlers = {
 
 const hello = { instance: '00112233445566ff', serial: 1, cluster: 'test', name: '127.0.0.1:1', compress: false }
 
-t.test('accepts peers with any address that the system reports', async (t) => {
+t.test('handles any remote address that the OS reports, including unusual IPv6 zone IDs', async (t) => {
   const host = 'fe80::1%br-4f2a.100 é'
   const replace = (prototype: EventEmitter, event: string, change: (...values: never[]) => void): void => {
     const { emit } = prototype
@@ -119,7 +123,7 @@ t.test('an exception in a handler is reported, and the sockets keep working', as
   t.match(await b.until('frame'), { text: 'two' })
 })
 
-t.test('a peer whose certificate does not cover its name is refused, whichever side dials', async (t) => {
+t.test('a peer whose certificate does not cover its name is rejected, whichever side connects', async (t) => {
   const one = await openTransport(t, certified.open())
   const two = new Certificates(certificatesOf('two'), '127.0.0.2')
   const impostor = await openTransport(t, { security: two, udp: false })
@@ -182,7 +186,7 @@ t.test('garbage inside TLS is rejected and counted, and the transport keeps work
   await a.until('frame')
 })
 
-t.test('HTTP connections reach their handler, also with a network key, and close with the transport', async (t) => {
+t.test('HTTP connections reach their handler, even with a network key, and close with the transport', async (t) => {
   for (const security of [undefined, new Keyring(['a key that nobody knows'], 'test')]) {
     const server = createHttpServer((request, response) => response.end(`you asked for ${request.url}`))
     const transport = new SocketTransport()
@@ -199,7 +203,7 @@ t.test('HTTP connections reach their handler, also with a network key, and close
   }
 })
 
-t.test('a dial that becomes superfluous during its TLS handshake is not reported as rejected', async (t) => {
+t.test('a connection that becomes redundant during its TLS handshake is not reported as rejected', async (t) => {
   for (const { open } of [keyed, certified]) {
     const b = await openTransport(t, open())
     const proxy = createServer().listen(0, '127.0.0.1')
@@ -230,7 +234,7 @@ t.test('a dial that becomes superfluous during its TLS handshake is not reported
   }
 })
 
-t.test('of two connections dialled at the same time, both peers keep the same one', async (t) => {
+t.test('when two peers connect to each other simultaneously, both keep the same connection', async (t) => {
   for (let round = 0; round < 10; round++) {
     const a = await openTransport(t)
     const b = await openTransport(t)
@@ -252,7 +256,7 @@ t.test('of two connections dialled at the same time, both peers keep the same on
   }
 })
 
-long('random dials under several addresses leave one connection, and each frame arrives once', async (t) => {
+long('random sends to several aliases of a peer leave one connection and deliver each frame once', async (t) => {
   const random = seededRandom(1)
   for (let round = 0; round < 40; round++) {
     const pair = [await openTransport(t), await openTransport(t)]
@@ -283,7 +287,7 @@ long('random dials under several addresses leave one connection, and each frame 
   }
 })
 
-long('a small frame overtakes an earlier frame of 20 MB', async (t) => {
+long('a small frame overtakes an earlier 20 MB frame', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.sendFrame(b.name, [Buffer.alloc(20 << 20, 7)])
@@ -293,7 +297,7 @@ long('a small frame overtakes an earlier frame of 20 MB', async (t) => {
   t.ok(b.all('frame')[1]?.bytes.every((byte) => byte === 7))
 })
 
-t.test('another address of a connected peer uses the same connection', async (t) => {
+t.test('an alias of a connected peer uses the same connection', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.sendFrame(`:${b.port}`, message('by the short name'))
@@ -310,7 +314,7 @@ t.test('another address of a connected peer uses the same connection', async (t)
   t.equal(a.transport.connections, 1)
 })
 
-t.test('host names are looked up for datagrams and frames', async (t) => {
+t.test('host names are resolved for datagrams and frames', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.sendDatagram(`localhost:${b.port}`, message('datagram'))
@@ -319,7 +323,7 @@ t.test('host names are looked up for datagrams and frames', async (t) => {
   await b.until('frame')
 })
 
-t.test('the address map rewrites dialled addresses', async (t) => {
+t.test('the address map rewrites destination addresses', async (t) => {
   const b = await openTransport(t, { address: '192.0.2.7' })
   const a = await openTransport(t, { addressMap: { '192.0.2.7': '127.0.0.1' } })
   t.equal(b.name, `192.0.2.7:${b.port}`)
@@ -330,7 +334,7 @@ t.test('the address map rewrites dialled addresses', async (t) => {
   t.match(await a.until('linkUp'), { peer: b.name })
 })
 
-t.test('our own address is unreachable, under any name', async (t) => {
+t.test("the transport's own address is reported as unreachable, under any alias", async (t) => {
   const a = await openTransport(t)
   for (const name of [a.name, `:${a.port}`, `localhost:${a.port}`]) {
     a.transport.sendFrame(name, message('me'))
@@ -341,7 +345,7 @@ t.test('our own address is unreachable, under any name', async (t) => {
   t.equal(a.all('linkUp').length, 0)
 })
 
-t.test('the connection with the later hello replaces the other, in any order of arrival', async (t) => {
+t.test('the connection with the newer hello wins, regardless of arrival order', async (t) => {
   const a = await openTransport(t)
   const peer = { ...hello, name: '127.0.0.2:9' }
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
@@ -359,7 +363,7 @@ t.test('the connection with the later hello replaces the other, in any order of 
   t.strictSame(a.all('linkDown'), [])
 })
 
-t.test('a peer that dials again long after the first time may have lost frames, and the link says so', async (t) => {
+t.test('linkUp fires again if a peer reconnects much later, because frames may have been lost', async (t) => {
   const a = await openTransport(t)
   const peer = { ...hello, name: '127.0.0.2:9' }
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
@@ -377,7 +381,7 @@ t.test('a peer that dials again long after the first time may have lost frames, 
 // Only Linux delivers loopback packets synchronously, which guarantees that the close arrives together with the hello.
 const onLinux = { skip: process.platform !== 'linux' }
 
-t.test('a queued frame is not written to a connection that its dialer has abandoned', onLinux, async (t) => {
+t.test('a queued frame is not written to an incoming connection that the peer has abandoned', onLinux, async (t) => {
   const a = await openTransport(t, {}, { helloTimeoutMs: 600_000 })
   const { server, port } = await listening(t)
   const peer = { ...hello, name: `127.0.0.1:${port}` }
@@ -394,7 +398,7 @@ t.test('a queued frame is not written to a connection that its dialer has abando
   t.strictSame(await once(dialed, 'data'), [hi], 'the next connection carries it')
 })
 
-t.test('an accepted connection writes even if the imported setImmediate is a fake', async (t) => {
+t.test('an accepted connection can write even if the imported setImmediate is mocked', async (t) => {
   const [a, b] = [await openTransport(t), await openTransport(t)]
   const fake = stub(timers, 'setImmediate').returns(new Promise(nothing))
   syncBuiltinESMExports()
@@ -406,7 +410,7 @@ t.test('an accepted connection writes even if the imported setImmediate is a fak
   t.has(await a.until('frame'), { text: 'pong' })
 })
 
-t.test('a frame that waited through a stall is not written to a connection that was closed meanwhile', async (t) => {
+t.test('a frame queued before a stall is not written to a connection that closed during it', async (t) => {
   const [a, b] = [await openTransport(t), await openTransport(t)]
   a.transport.sendFrame(b.name, message('before'))
   await b.until('frame')
@@ -419,7 +423,7 @@ t.test('a frame that waited through a stall is not written to a connection that 
   t.strictSame(b.texts(), ['before', 'during'])
 })
 
-t.test('a process that stalls in every turn still sends', async (t) => {
+t.test('a process that stalls in every event loop iteration still sends frames', async (t) => {
   const [a, b] = [await openTransport(t), await openTransport(t)]
   a.transport.sendFrame(b.name, message('before'))
   await b.until('frame')
@@ -431,7 +435,7 @@ t.test('a process that stalls in every turn still sends', async (t) => {
   t.strictSame(b.texts(), ['before', 'busy'])
 })
 
-t.test('a server that is not a peer is unreachable', async (t) => {
+t.test('a server that is not a peer is reported as unreachable', async (t) => {
   const a = await openTransport(t, {}, { helloTimeoutMs: 20 })
   let dials = 0
   const answers: Record<string, (socket: Socket) => void> = {
@@ -476,7 +480,7 @@ t.test('frames after a rejected hello are ignored', async (t) => {
   t.match(await a.until('frame'), { text: 'hi', from: hello.name })
 })
 
-t.test('a kept peer is dialled until it is back', async (t) => {
+t.test('keep() reconnects to a peer until it is back', async (t) => {
   const a = await openTransport(t, {}, { minRetryDelayMs: 5, maxRetryDelayMs: 20 })
   const b = await openTransport(t)
   a.transport.keep([b.name])
@@ -489,7 +493,7 @@ t.test('a kept peer is dialled until it is back', async (t) => {
   await back.until('frame')
 })
 
-t.test('a kept link that breaks is restored without linkDown if the peer still runs', async (t) => {
+t.test('a broken keep() connection is restored without linkDown if the peer is still running', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.keep([b.name])
@@ -500,7 +504,7 @@ t.test('a kept link that breaks is restored without linkDown if the peer still r
   t.strictSame(a.all('linkDown'), [])
 })
 
-long('a partly sent bulk frame is sent again on the next connection', async (t) => {
+long('a partially sent bulk frame is resent on the next connection', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.keep([b.name])
@@ -526,7 +530,7 @@ const relayed = async (t: Test): Promise<{ a: RecordingTransport; b: RecordingTr
   return { a, b, relay }
 }
 
-t.test('a connection that a firewall drops silently is replaced, and the queue goes over the new one', async (t) => {
+t.test('a connection that a firewall silently drops is replaced, and queued frames use the new one', async (t) => {
   const { a, b, relay } = await relayed(t)
   relay.forget()
   b.transport.sendFrame(a.name, message('lost'))
@@ -542,7 +546,7 @@ t.test('a connection that a firewall drops silently is replaced, and the queue g
   t.notOk(a.texts().includes('lost'))
 })
 
-t.test('the list of all connections of the system is read only after a request for an answer has failed', async (t) => {
+t.test('/proc/self/net/tcp is read only after a request for a response has gone unanswered', async (t) => {
   const a = await openTransport(t, {}, { sweepIntervalMs: 10, pingAfterMs: 20 })
   const b = await openTransport(t)
   const read = stub(files, 'readFile').callThrough()
@@ -561,7 +565,7 @@ t.test('the list of all connections of the system is read only after a request f
   t.strictSame(requests, [20, 30])
 })
 
-t.test('a connection is not replaced while the peer answers', async (t) => {
+t.test('a connection is not replaced as long as the peer responds', async (t) => {
   const { a, b, relay } = await relayed(t)
   b.onFrame = (bytes) => {
     // The second byte marks the frame as an echo, which needs no response.
@@ -579,7 +583,7 @@ t.test('a connection is not replaced while the peer answers', async (t) => {
   t.strictSame(b.all('unanswered'), [], 'an answer needs no answer itself')
 })
 
-t.test('an idle connection closes unless the peer is kept', async (t) => {
+t.test('an idle connection is closed unless its peer was passed to keep()', async (t) => {
   const limits = { idleTimeoutMs: 40, sweepIntervalMs: 10 }
   const a = await openTransport(t, {}, limits)
   const b = await openTransport(t, {}, limits)
@@ -592,7 +596,7 @@ t.test('an idle connection closes unless the peer is kept', async (t) => {
   t.strictSame(c.all('linkDown'), [])
 })
 
-t.test('the queue for a peer that does not read is bounded, and drained is reported once it reads', async (t) => {
+t.test('the send queue for a peer that does not read is bounded, and drained fires once it reads', async (t) => {
   const a = await openTransport(t, {}, { maxLinkBytes: 1_000_000, highWaterBytes: 500_000, lowWaterBytes: 100_000 })
   let paused: Socket | undefined
   const { port } = await listening(t, (socket) => {
@@ -651,7 +655,7 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
   t.equal(a.all('error').length, 0)
 })
 
-t.test('a frame that arrives byte by byte is rejected, one with slow chunks is not', async (t) => {
+t.test('a frame that trickles in byte by byte is rejected, but one with slow whole chunks is not', async (t) => {
   const a = await openTransport(t, {}, { chunkTimeoutMs: 100, sweepIntervalMs: 10 })
   const drip = await connectPlain(t, a.port, Buffer.concat([encodeHello(hello), Buffer.from([0, 0, 0x80, 0])]))
   const drops = setInterval(() => drip.write('x'), 5)
@@ -669,14 +673,14 @@ t.test('a frame that arrives byte by byte is rejected, one with slow chunks is n
   t.equal(a.all('rejected').length, 1)
 })
 
-t.test('a silent connection is closed without a report', async (t) => {
+t.test('a silent connection is closed without being reported as rejected', async (t) => {
   const a = await openTransport(t, {}, { helloTimeoutMs: 20 })
   const socket = await connectPlain(t, a.port, '')
   await once(socket, 'close')
   t.equal(a.transport.traffic.rejected, 0)
 })
 
-t.test('connections beyond the limit are refused', async (t) => {
+t.test('connections beyond the limit are rejected', async (t) => {
   const a = await openTransport(t, {}, { maxInbound: 2 })
   await connectPlain(t, a.port, '')
   const second = await connectPlain(t, a.port, '')
@@ -705,7 +709,7 @@ t.test('an oversized datagram is not sent', async (t) => {
   t.match(a.transport.traffic, { datagramsOut: 0, dropped: 1 })
 })
 
-t.test('datagrams to a closed port do not affect others', async (t) => {
+t.test('datagrams to a closed port do not affect datagrams to other peers', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   const gone = await openTransport(t)
@@ -726,13 +730,13 @@ t.test('IPv6 works for datagrams and frames', async (t) => {
   t.match(await b.until('frame'), { from: a.name })
 })
 
-t.test('where localhost is ::1 first', async (t) => {
+t.test('when localhost resolves to ::1 first', async (t) => {
   withIPv6First(t)
   const localhost = { address: 'localhost', bind: 'localhost' }
   const isRefused = (port: number, host: string) => t.rejects(once(connect(port, host), 'connect'), /ECONNREFUSED/)
 
   for (const [name, security] of [['plain', () => ({})] as const, ['sealed', keyed.open] as const]) {
-    await t.test(`it exchanges ${name} datagrams and frames at both loopback addresses`, async (t) => {
+    await t.test(`exchanges ${name} datagrams and frames on both loopback addresses`, async (t) => {
       const a = await openTransport(t, { ...localhost, ...security() })
       for (const [host, written] of [['::1', '[::1]'] as const, ['127.0.0.1', '127.0.0.1'] as const]) {
         const b = await openTransport(t, { address: host, bind: host, ...security() })
@@ -747,7 +751,7 @@ t.test('where localhost is ::1 first', async (t) => {
     })
   }
 
-  await t.test('stopListening and close free the port at both addresses', async (t) => {
+  await t.test('stopListening() and close() release the port on both addresses', async (t) => {
     const [a, b] = [await openTransport(t, localhost), await openTransport(t, localhost)]
     await a.transport.stopListening()
     await b.transport.close(0)
@@ -755,7 +759,7 @@ t.test('where localhost is ::1 first', async (t) => {
     await t.resolves(openTransport(t, { port: b.port }))
   })
 
-  await t.test('it opens on ::1 alone if another program has the port at 127.0.0.1, and warns', async (t) => {
+  await t.test('listens only on ::1 and warns if the port is in use on 127.0.0.1', async (t) => {
     const other = await listening(t)
     const warnings = await warningsOf(async () => {
       const a = await openTransport(t, { ...localhost, port: other.port })
@@ -766,7 +770,7 @@ t.test('where localhost is ::1 first', async (t) => {
     await t.resolves(openTransport(t, { port: other.port }), 'it keeps no UDP socket at 127.0.0.1')
   })
 
-  await t.test('with port 0, it passes over a port that is taken at 127.0.0.1', async (t) => {
+  await t.test('with port 0, skips a port that is in use on 127.0.0.1', async (t) => {
     const other = await listening(t)
     const bind = stub(DatagramSocket.prototype, 'bind').callThrough()
     t.teardown(() => bind.restore())
@@ -780,7 +784,7 @@ t.test('where localhost is ::1 first', async (t) => {
     await isRefused(other.port, '::1')
   })
 
-  await t.test('the bind ::1 does not listen at 127.0.0.1', async (t) => {
+  await t.test('does not listen on 127.0.0.1 if bind is ::1', async (t) => {
     await isRefused((await openTransport(t, { address: 'localhost', bind: '::1' })).port, '127.0.0.1')
   })
 })
@@ -799,7 +803,7 @@ t.test('a socket bound to :: also communicates over IPv4', async (t) => {
   }
 })
 
-t.test(':: binds to 0.0.0.0 if IPv6 is disabled', async (t) => {
+t.test('binding to :: falls back to 0.0.0.0 if IPv6 is disabled', async (t) => {
   const { bind } = DatagramSocket.prototype
   t.teardown(() => (DatagramSocket.prototype.bind = bind))
   DatagramSocket.prototype.bind = function (this: DatagramSocket, options: { address: string }) {
@@ -815,7 +819,7 @@ t.test(':: binds to 0.0.0.0 if IPv6 is disabled', async (t) => {
   await a.until('frame')
 })
 
-t.test('without UDP only the TCP port is bound', async (t) => {
+t.test('without UDP, only the TCP port is bound', async (t) => {
   const a = await openTransport(t, { udp: false })
   const socket = createSocket('udp4').bind(a.port, '127.0.0.1')
   await once(socket, 'listening')
@@ -824,7 +828,7 @@ t.test('without UDP only the TCP port is bound', async (t) => {
   t.equal(a.transport.traffic.datagramsOut, 0)
 })
 
-t.test('a port in use for either TCP or UDP rejects, and leaves no socket open', async (t) => {
+t.test('open() rejects if the TCP or UDP port is in use, and leaves no socket open', async (t) => {
   const { server, port } = await listening(t)
   const a = new RecordingTransport(new SocketTransport())
   await t.rejects(a.open({ port }), { code: 'EADDRINUSE' })
@@ -844,7 +848,7 @@ t.test('a port in use for either TCP or UDP rejects, and leaves no socket open',
   await a.transport.close()
 })
 
-t.test('a malformed address, bind or address map rejects', async (t) => {
+t.test('open() rejects if address, bind or addressMap is malformed', async (t) => {
   const transport = new SocketTransport()
   const handlers = {} as Parameters<SocketTransport['open']>[1]
   await t.rejects(transport.open({ ...localOptions, address: '1.2.3' }, handlers), { code: 'ERR_ADDRESS' })
@@ -852,7 +856,7 @@ t.test('a malformed address, bind or address map rejects', async (t) => {
   await t.rejects(transport.open({ ...localOptions, addressMap: { a: 'b:1' } }, handlers), { code: 'ERR_ADDRESS' })
 })
 
-t.test('close during open rejects it, and leaves no socket open', async (t) => {
+t.test('close() during open() makes it reject, and leaves no socket open', async (t) => {
   const { server, port } = await listening(t)
   server.close()
   await once(server, 'close')
@@ -865,7 +869,7 @@ t.test('close during open rejects it, and leaves no socket open', async (t) => {
   await a.transport.close()
 })
 
-t.test('a closed transport can be opened again, with new counters', async (t) => {
+t.test('a closed transport can be reopened, and its counters are reset', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.sendFrame(b.name, message('one'))
@@ -877,7 +881,7 @@ t.test('a closed transport can be opened again, with new counters', async (t) =>
   await b.until('frame', ({ text }) => text === 'two')
 })
 
-t.test('port 0 passes over a range of ports that the system reserves, and a given port does not', async (t) => {
+t.test('port 0 skips ports that the OS reserves, but an explicit port fails with EACCES', async (t) => {
   const listen = stub(Server.prototype, 'listen').callThrough()
   t.teardown(() => listen.restore())
   for (let call = 0; call <= 100; call++) {
@@ -891,7 +895,7 @@ t.test('port 0 passes over a range of ports that the system reserves, and a give
   t.ok((await openTransport(t)).port > 0)
 })
 
-t.test('a transport knows an address whose dial has reached itself', async (t) => {
+t.test('a transport recognizes an address as its own after connecting to itself through it', async (t) => {
   const { transport, name } = await openTransport(t)
   const alias = name.replace('127.0.0.1', 'localhost')
   t.equal(transport.isOwnAddress?.(alias), false)
@@ -899,7 +903,7 @@ t.test('a transport knows an address whose dial has reached itself', async (t) =
   await until(() => transport.isOwnAddress?.(alias) === true)
 })
 
-t.test('a part of a frame counts as progress, and a whole small frame does not', async (t) => {
+t.test('receiving part of a frame is reported as progress, but a whole small frame is not', async (t) => {
   const [a, b] = [await openTransport(t, { compress: false }), await openTransport(t)]
   for (const [frames, bytes, progress] of [
     [1, 10, 'none'],

@@ -4,7 +4,7 @@ import t from 'tap'
 import { checkConfig, defaultConfig, readConfig } from '../../lib/netcluster/config.js'
 import { socketFolder } from './fixtures/channels.js'
 
-t.test('missing keys get the defaults of the original', async (t) => {
+t.test('missing settings get the defaults of the original netcluster package', async (t) => {
   const { channels, ...rest } = checkConfig({ channels: { control: {} } })
   t.strictSame(rest, {
     connecttonet: true,
@@ -53,19 +53,19 @@ const wrong: [config: unknown, message: RegExp][] = [
 ]
 
 for (const [config, message] of wrong) {
-  t.test(`names the key, the rule and the value: ${JSON.stringify(config)?.slice(0, 80)}`, async (t) => {
+  t.test(`reports the setting, rule and value for ${JSON.stringify(config)?.slice(0, 80)}`, async (t) => {
     t.throws(() => checkConfig(config), { code: 'ERR_OPTION', message })
   })
 }
 
-t.test('the error for an invalid key does not reveal it', async (t) => {
+t.test("the error for an invalid network key doesn't reveal the key", async (t) => {
   for (const network of [['secret', 7], 'secret', ['secret of 17 chars', 'secret']]) {
     const message = /^configuration: network (?!.*secret)must be a string of 16 characters or more.*, got /
     t.throws(() => checkConfig({ channels: { control: {} }, network }), { code: 'ERR_OPTION', message })
   }
 })
 
-t.test('a file may have comments and trailing commas', async (t) => {
+t.test('accepts comments and trailing commas in a config file', async (t) => {
   const path = join(await socketFolder(t), 'config.json')
   await writeFile(
     path,
@@ -78,11 +78,11 @@ t.test('a file may have comments and trailing commas', async (t) => {
   t.strictSame(await readConfig(path), { addr: '224.0.0.1', channels: { control: {} } })
 })
 
-t.test('the port may be a string of digits', async (t) => {
+t.test('accepts the port as a numeric string', async (t) => {
   t.equal(checkConfig({ channels: { control: {} }, port: '4455' }).port, 4_455)
 })
 
-t.test('a malformed file is reported with line and column', async (t) => {
+t.test('reports the line and column of a syntax error', async (t) => {
   const path = join(await socketFolder(t), 'config.json')
   await writeFile(path, '{\n  "addr": nothing\n}')
   await t.rejects(readConfig(path), { code: 'ERR_OPTION', message: /config\.json: .*2:\d+/ })

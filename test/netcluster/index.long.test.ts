@@ -21,7 +21,7 @@ async function original(t: Test, name: string, args: readonly string[], runtime:
   return new Script(t, await scriptFile(t, code), args, { XDG_RUNTIME_DIR: runtime })
 }
 
-t.test('the snippets of the original README run unchanged', async (t) => {
+t.test('the examples from the original netcluster README run unchanged', async (t) => {
   const runtime = await socketFolder(t)
   const config = join(runtime, 'config.json')
   // The script parses plain JSON. Without `connecttonet: false`, it would join this machine's network.
@@ -37,7 +37,7 @@ t.test('the snippets of the original README run unchanged', async (t) => {
   t.equal(sender.child.exitCode, null, 'the sender keeps running')
 })
 
-t.test('the configuration of the original README is valid, with its comments', async (t) => {
+t.test('accepts the configuration from the original README, including its comments', async (t) => {
   const config = await readConfig(join(seed, 'config.json'))
   t.match(config, { addr: '224.0.0.0', port: 4454, channels: { control: {}, A: { propagatetochannels: '.*' } } })
 })

@@ -4,7 +4,7 @@ import t from 'tap'
 import { channelNameError, defaultSocketDir, isWellFormedString, socketPath } from '../../lib/netcluster/names.js'
 import { isWindows } from '../fixtures/platform.js'
 
-t.test('the default folder needs no privileges', { skip: isWindows }, async (t) => {
+t.test("the default socket directory doesn't require privileges", { skip: isWindows }, async (t) => {
   const before = process.env['XDG_RUNTIME_DIR']
   t.teardown(() => {
     if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
@@ -16,7 +16,7 @@ t.test('the default folder needs no privileges', { skip: isWindows }, async (t) 
   t.equal(defaultSocketDir(), join(tmpdir(), `netcluster-${process.getuid?.()}`))
 })
 
-t.test('the socket of any channel name is inside the folder', { skip: isWindows }, async (t) => {
+t.test('every channel name maps to a distinct socket path inside the directory', { skip: isWindows }, async (t) => {
   t.equal(socketPath('/d', 'A'), '/d/A.sock')
   const names = ['..', '.', '../x', 'a/b', 'a b', 'A%2FB', '\0', '*', '.hidden', 'ü', '%', '__proto__']
   const paths = names.map((name) => socketPath('/d', name))
@@ -24,12 +24,12 @@ t.test('the socket of any channel name is inside the folder', { skip: isWindows 
   t.equal(new Set(paths).size, names.length, 'a path of its own for each')
 })
 
-t.test('a path too long for a socket is refused', { skip: isWindows }, async (t) => {
+t.test('rejects a path that is too long for a socket', { skip: isWindows }, async (t) => {
   const long = `/${'x'.repeat(100)}`
   t.throws(() => socketPath(long, 'A'), { code: 'ERR_OPTION', message: /at most 103 bytes; .* got 108/ })
 })
 
-t.test('channel names have 1 to 64 characters', async (t) => {
+t.test('channel names must have 1 to 64 characters', async (t) => {
   t.equal(channelNameError('x'.repeat(64)), undefined)
   for (const name of ['', 'x'.repeat(65), '\ud800', 7, undefined]) t.type(channelNameError(name), 'string')
   t.ok(isWellFormedString('ü😀'))

@@ -18,7 +18,7 @@ function message(channel: string, event: string, data: unknown, broadcast = fals
   return Buffer.concat([head, Buffer.from(encodeValue(data, 1 << 20))])
 }
 
-t.test('a message is decoded as it was encoded', async (t) => {
+t.test('a message survives an encode and decode round trip', async (t) => {
   for (const data of [undefined, null, 0, 'text', { a: [1, { b: true }] }, new Date(5), Buffer.from('bytes'), 7n]) {
     t.same(decodePacket(message('A', 'log', data)), { channel: 'A', broadcast: false, event: 'log', data })
   }
@@ -26,12 +26,12 @@ t.test('a message is decoded as it was encoded', async (t) => {
   t.equal(message('A', 'log', 'TESTE').length, 5 + 1 + 3 + 6)
 })
 
-t.test('a packet has the same JSON as in the original', async (t) => {
+t.test('a packet serializes to the same JSON as in the original netcluster package', async (t) => {
   const printed = '{"channel":"A","broadcast":false,"event":"log","data":"TESTE"}'
   t.equal(JSON.stringify(decodePacket(message('A', 'log', 'TESTE'))), printed)
 })
 
-t.test('malformed messages are refused', async (t) => {
+t.test('rejects malformed messages', async (t) => {
   const whole = message('A', 'log', 'TESTE')
   for (let length = 0; length < whole.length; length++) {
     t.throws(() => decodePacket(whole.subarray(0, length)), { code: 'ERR_VALUE' }, `cut to ${length}`)
@@ -52,7 +52,7 @@ t.test('malformed messages are refused', async (t) => {
   )
 })
 
-t.test('notes and counts are decoded, malformed ones ignored', async (t) => {
+t.test('decodes handshake and count frames, and ignores malformed ones', async (t) => {
   t.strictSame(decodeHandshake(frameKinds.hello, encodeHandshake(frameKinds.hello, { a: 1 })), { a: 1 })
   t.equal(decodeHandshake(frameKinds.welcome, encodeHandshake(frameKinds.hello, { a: 1 })), undefined)
   t.equal(decodeHandshake(frameKinds.hello, Buffer.from([frameKinds.hello, 0x7b])), undefined)

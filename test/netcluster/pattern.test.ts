@@ -1,7 +1,7 @@
 import t from 'tap'
 import { partialMatcher, fullMatcher } from '../../lib/netcluster/pattern.js'
 
-t.test('fullMatcher matches the whole name', async (t) => {
+t.test('an event pattern must match the entire name', async (t) => {
   for (const [pattern, name, matches] of [
     ['log', 'log', true],
     ['lo', 'log', false],
@@ -24,13 +24,13 @@ t.test('fullMatcher matches the whole name', async (t) => {
     t.equal(fullMatcher(pattern)(name), matches, `${pattern} and ${name}`)
 })
 
-t.test('partialMatcher matches any part of the name', async (t) => {
+t.test('a channel pattern can match any part of the name', async (t) => {
   t.ok(partialMatcher('B')('ABC'))
   t.notOk(partialMatcher('^B')('ABC'))
   t.notOk(partialMatcher('^B$')('BB'))
 })
 
-t.test('an invalid pattern is refused with the rule it violates', async (t) => {
+t.test('rejects an invalid pattern with a message that states the rule', async (t) => {
   for (const pattern of ['(', '[', '*', '', '(?=a)b', '(a)\\1', 'x.'.repeat(129), 'a{1000}b{1000}', 7, /a/, null]) {
     const message = /pattern must be a regular expression .*, got /
     t.throws(() => fullMatcher(pattern), { code: 'ERR_KEY', message }, String(pattern))

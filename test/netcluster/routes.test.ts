@@ -9,16 +9,16 @@ function routes(patterns: Record<string, false | string>): Record<string, readon
   return Object.fromEntries(buildRoutes(new Map(channels)))
 }
 
-t.test('each channel receives its own messages, once', async (t) => {
+t.test('each channel receives its own messages exactly once', async (t) => {
   t.strictSame(routes({ control: false, A: '.*', B: false }), { control: ['control'], A: ['A', 'B'], B: ['B'] })
 })
 
-t.test('a pattern may match a part of the name', async (t) => {
+t.test('a pattern can match part of a channel name', async (t) => {
   t.strictSame(routes({ control: false, A: 'B', BB: '^B$', B: false })['A'], ['A', 'BB', 'B'])
   t.strictSame(routes({ control: false, A: '^B$', BB: false, B: false })['A'], ['A', 'B'])
 })
 
-t.test('only a pattern with the word control reaches that channel', async (t) => {
+t.test('forwards to the control channel only if the pattern contains the word control', async (t) => {
   for (const pattern of ['.*', 'c', 'contro', '^c.*l$', '^.{7}$']) {
     t.strictSame(routes({ control: false, A: pattern })['A'], ['A'], pattern)
   }

@@ -14,14 +14,14 @@ function server(t: Test): Server {
   return made
 }
 
-t.test('the folder is created for this user alone', { skip: isWindows }, async (t) => {
+t.test('creates the directory with mode 700', { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'a', 'b')
   await new SocketDirectory(path).withLock(async () => undefined)
   t.equal((await stat(path)).mode & 0o777, 0o700)
   t.strictSame(await readdir(path), [], 'the lock is removed')
 })
 
-t.test('a folder that others can write to is refused', { skip: isWindows }, async (t) => {
+t.test('rejects a directory that other users can write to', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   await chmod(path, 0o777)
   await t.rejects(
@@ -33,31 +33,35 @@ t.test('a folder that others can write to is refused', { skip: isWindows }, asyn
   )
 })
 
-t.test('a default folder of another user is refused', { skip: process.getuid?.() !== 0 && 'needs root' }, async (t) => {
-  const { chown } = await import('node:fs/promises')
-  const runtime = await socketFolder(t)
-  const before = process.env['XDG_RUNTIME_DIR']
-  process.env['XDG_RUNTIME_DIR'] = runtime
-  t.teardown(() => {
-    if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
-    else process.env['XDG_RUNTIME_DIR'] = before
-  })
-  await new SocketDirectory(undefined).verify()
-  await mkdir(join(runtime, 'netcluster'), { mode: 0o700 })
-  await new SocketDirectory(undefined).verify()
-  await chown(join(runtime, 'netcluster'), 12_345, 12_345)
-  const message = /must belong to user 0, got user 12345/
-  await t.rejects(new SocketDirectory(undefined).verify(), { code: 'ERR_DENIED', message })
-  await t.rejects(
-    new SocketDirectory(undefined).withLock(async () => undefined),
-    { code: 'ERR_DENIED' },
-  )
-  process.env['XDG_RUNTIME_DIR'] = await socketFolder(t)
-  await symlink(runtime, join(process.env['XDG_RUNTIME_DIR'], 'netcluster'))
-  await t.rejects(new SocketDirectory(undefined).verify(), { code: 'ERR_DENIED', message: /must be a directory/ })
-})
+t.test(
+  'rejects a default directory that belongs to another user',
+  { skip: process.getuid?.() !== 0 && 'needs root' },
+  async (t) => {
+    const { chown } = await import('node:fs/promises')
+    const runtime = await socketFolder(t)
+    const before = process.env['XDG_RUNTIME_DIR']
+    process.env['XDG_RUNTIME_DIR'] = runtime
+    t.teardown(() => {
+      if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
+      else process.env['XDG_RUNTIME_DIR'] = before
+    })
+    await new SocketDirectory(undefined).verify()
+    await mkdir(join(runtime, 'netcluster'), { mode: 0o700 })
+    await new SocketDirectory(undefined).verify()
+    await chown(join(runtime, 'netcluster'), 12_345, 12_345)
+    const message = /must belong to user 0, got user 12345/
+    await t.rejects(new SocketDirectory(undefined).verify(), { code: 'ERR_DENIED', message })
+    await t.rejects(
+      new SocketDirectory(undefined).withLock(async () => undefined),
+      { code: 'ERR_DENIED' },
+    )
+    process.env['XDG_RUNTIME_DIR'] = await socketFolder(t)
+    await symlink(runtime, join(process.env['XDG_RUNTIME_DIR'], 'netcluster'))
+    await t.rejects(new SocketDirectory(undefined).verify(), { code: 'ERR_DENIED', message: /must be a directory/ })
+  },
+)
 
-t.test('only one process at a time opens sockets', { skip: isWindows }, async (t) => {
+t.test('the lock lets only one caller open sockets at a time', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   let inside = 0
   await Promise.all(
@@ -71,7 +75,7 @@ t.test('only one process at a time opens sockets', { skip: isWindows }, async (t
   )
 })
 
-t.test('the lock of a dead process is removed', { skip: isWindows }, async (t) => {
+t.test('removes a stale lock left by a dead process', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   await mkdir(join(path, '.opening'))
   const longAgo = Date.now() / 1_000 - 60
@@ -80,7 +84,7 @@ t.test('the lock of a dead process is removed', { skip: isWindows }, async (t) =
   t.strictSame(await readdir(path), [])
 })
 
-t.test('a socket is accessible to this user alone, regardless of the umask', { skip: isWindows }, async (t) => {
+t.test('creates sockets with mode 600, regardless of the umask', { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   const before = process.umask(0)
   t.teardown(() => process.umask(before))
@@ -89,7 +93,7 @@ t.test('a socket is accessible to this user alone, regardless of the umask', { s
   t.equal(process.umask(), 0, 'the umask is restored')
 })
 
-long('a socket in use is kept, that of a killed process is replaced', async (t) => {
+long('keeps a socket that is in use, but replaces one left by a killed process', async (t) => {
   const folder = await socketFolder(t)
   const path = join(folder, 'A.sock')
   const script = new Script(t, 'test/netcluster/fixtures/server.ts', [folder])
@@ -103,7 +107,7 @@ long('a socket in use is kept, that of a killed process is replaced', async (t) 
   await listenOnSocket(server(t), path)
 })
 
-t.test('a file that is no socket is not removed', { skip: isWindows }, async (t) => {
+t.test("doesn't remove a file that isn't a socket", { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   await writeFile(path, 'precious')
   await t.rejects(listenOnSocket(server(t), path), { code: 'ERR_DENIED', message: /A\.sock is not a socket/ })

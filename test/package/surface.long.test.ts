@@ -10,17 +10,17 @@ t.setTimeout(fileMs)
 
 const present = readFileSync(surfaceFile, 'utf8')
 
-t.test('the listed surface is that of the sources', async (t) => {
+t.test('the API snapshot matches the sources', async (t) => {
   t.equal(await surface(), present, 'npm run surface writes it anew')
 })
 
 // Each release is backward compatible with the previous one, so checking the latest covers them all.
-t.test('the surface keeps what the latest release had', async (t) => {
+t.test('the API has no breaking changes since the latest release', async (t) => {
   const file = join(import.meta.dirname, 'surface', `${releases.at(-1)?.commit.slice(0, 7)}.txt`)
   t.strictSame(narrowings(readFileSync(file, 'utf8'), present), [])
 })
 
-t.test('the listed surface names nothing that it does not declare', async (t) => {
+t.test('the API snapshot declares every name that it refers to', async (t) => {
   t.strictSame(mistakes(present), [])
   t.match(mistakes(before.replace('interface Change', 'interface Changed')), [/Cannot find name 'Change'/])
 })
@@ -126,7 +126,7 @@ const narrower: readonly (readonly [name: string, from: string | RegExp, to: str
   ['a metric without a label', '; service: string', '', /metrics: Metrics\.calls_total has another type/],
 ]
 
-t.test('each kind of narrowing is found', async (t) => {
+t.test('detects each kind of breaking change', async (t) => {
   for (const [name, from, to, found] of narrower) {
     const now = before.replace(from, to)
     t.not(now, before, name)
@@ -134,7 +134,7 @@ t.test('each kind of narrowing is found', async (t) => {
   }
 })
 
-t.test('additions are no narrowing', async (t) => {
+t.test('does not report additions as breaking changes', async (t) => {
   const additions: readonly (readonly [from: string | RegExp, to: string])[] = [
     ['options?: Options)', 'options?: Options | string, more?: number)'],
     ['deep?: unknown): string', 'deep?: unknown, more?: string): string'],

@@ -125,7 +125,7 @@ for (const [name, warning, call] of [...calls, ...unknownOptions]) {
   })
 }
 
-t.test('the other unit of an option has its effect', async (t) => {
+t.test('options work with either spelling of the unit suffix, Ms or MS', async (t) => {
   t.strictSame(new Simulation({ peers: 1, latencyMS: [7, 8] } as object).network.usual.latencyMs, [7, 8])
   const phis = [{ firstIntervalMs: 10 }, { firstIntervalMS: 10 } as object].map((options) => {
     const detector = new PhiAccrualDetector(options)
@@ -135,7 +135,7 @@ t.test('the other unit of an option has its effect', async (t) => {
   t.equal(phis[0], phis[1])
 })
 
-t.test('an unknown option that each release refused is an error with the nearest name', async (t) => {
+t.test('an unknown option that every release rejected throws, and suggests the closest name', async (t) => {
   const peer = new World().peer()
   const refused: readonly (readonly [nearest: string, call: () => unknown])[] = [
     ['deletionMS', () => peer.map('m', { deletion: 1 } as object)],

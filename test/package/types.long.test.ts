@@ -75,7 +75,7 @@ const found = messages(
   ]),
 )
 
-t.test('a typical mistake gets one short message that names it', async (t) => {
+t.test('a typical mistake causes one short compiler error that identifies it', async (t) => {
   for (const [i, [code, named]] of mistakes.entries()) {
     const [message = '', ...others] = found.get(`mistake-${i}.ts`) ?? []
     t.match(message, named, code)
@@ -83,13 +83,13 @@ t.test('a typical mistake gets one short message that names it', async (t) => {
   }
 })
 
-t.test('the TypeScript of the guides compiles', async (t) => {
+t.test('the TypeScript examples in the guides compile', async (t) => {
   t.ok(examples.length >= 2)
   for (const [i, { path, line }] of examples.entries())
     t.strictSame(found.get(`example-${i}.ts`), [], `${path}:${line}`)
 })
 
-t.test('the programs without a schema are programs of release 1.1.0', async (t) => {
+t.test('the type tests without a schema also compile against release 1.1.0', async (t) => {
   const release = await releasedPackage(releases.find(({ version }) => version === '1.1.0')?.commit)
   t.strictSame(messages(new Map([['plain.ts', undefined]]), release).get('plain.ts'), [])
 })

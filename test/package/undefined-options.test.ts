@@ -68,11 +68,11 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
   },
 }
 
-t.test('an option that is undefined gives the same settings as one that is left out', async (t) => {
+t.test('an option set to undefined is equivalent to omitting it', async (t) => {
   for (const [names, read] of Object.entries(readers)) t.strictSame(read(unset(...names.split(' '))), read({}), names)
 })
 
-t.test('the layers take options that are undefined', async (t) => {
+t.test('apps, adapters, maps and streams accept options set to undefined', async (t) => {
   const peer = new Simulation({ peers: 1 }).add()
   const privateKey = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
   const packed = { sha256: 'a'.repeat(64), bytes: 1, unpackedBytes: 1, files: 1 }
@@ -89,7 +89,7 @@ t.test('the layers take options that are undefined', async (t) => {
   await new AppHost(peer, unset('AppHostOptions')).stop()
 })
 
-t.test('jobs, schedules and locks take options that are undefined', async (t) => {
+t.test('jobs, schedules and locks accept options set to undefined', async (t) => {
   const sim = new Simulation({ peers: 1 })
   const queue = await openQueue('memory:', unset('QueueOptions'))
   const dispatcher = new Dispatcher(sim.add(), { queue })

@@ -10,7 +10,7 @@ import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 import { long } from '../fixtures/long.js'
 
-long('concurrent writers settle on one value everywhere, and traffic ends', async (t) => {
+long('concurrent writes to a believed key converge on one value, and then the writes stop', async (t) => {
   for (let seed = 1; seed <= 12; seed++) {
     const world = new World(seed, 40)
     const peers = await world.cluster(5)
@@ -38,7 +38,7 @@ long('concurrent writers settle on one value everywhere, and traffic ends', asyn
   }
 })
 
-t.test('the last write wins, also within one millisecond and with a slow clock', async (t) => {
+t.test('the last write wins, even within one millisecond or from a peer with a slow clock', async (t) => {
   const world = new World(5)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const clock = { ...world.clock, wall: () => world.clock.wall() - 3_600_000 }
@@ -62,7 +62,7 @@ t.test('the last write wins, also within one millisecond and with a slow clock',
   await world.stop()
 })
 
-t.test('a writer that does not believe keeps its own value, and others adopt it', async (t) => {
+t.test("a believer adopts a writer's value, and the writer keeps its own unless it calls believe()", async (t) => {
   const world = new World(6)
   const [writer, believer] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const adopted: unknown[][] = []
@@ -88,7 +88,7 @@ t.test('a writer that does not believe keeps its own value, and others adopt it'
   await world.stop()
 })
 
-t.test('values known at the start of believe are adopted with their lifetime', async (t) => {
+t.test('believe() adopts existing values along with their expiry time', async (t) => {
   const world = new World(7)
   const [writer, believer] = (await world.cluster(2)) as [Telepathine, Telepathine]
   writer.set('x', 'old', world.clock.wall() + 500)
@@ -102,7 +102,7 @@ t.test('values known at the start of believe are adopted with their lifetime', a
   await world.stop()
 })
 
-t.test('a returning peer does not renew an old value', async (t) => {
+t.test('a joining peer adopts the newest value, even though another peer still has an old one', async (t) => {
   const world = new World(8)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   a.believe('x')
@@ -123,7 +123,7 @@ t.test('a returning peer does not renew an old value', async (t) => {
   await world.stop()
 })
 
-t.test('a deletion by a believer holds for all believers, and for newcomers', async (t) => {
+t.test('a deletion by one believer applies to all believers, including peers that join later', async (t) => {
   const world = new World(10)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   for (const peer of [a, b]) peer.believe('x')
@@ -146,7 +146,7 @@ t.test('a deletion by a believer holds for all believers, and for newcomers', as
   await world.stop()
 })
 
-t.test('a clock that is days ahead pins no key', async (t) => {
+t.test('a value written with a clock that is days ahead can still be overwritten', async (t) => {
   const world = new World(11)
   const [a] = (await world.cluster(1)) as [Telepathine]
   const clock = { ...world.clock, wall: () => world.clock.wall() + 9 * 86_400_000 }
@@ -165,7 +165,7 @@ t.test('a clock that is days ahead pins no key', async (t) => {
   await world.stop()
 })
 
-t.test('a value without room is adopted when there is room', async (t) => {
+t.test('adopting a value is retried after ERR_OVERLOAD, but ERR_TOO_LARGE is reported', async (t) => {
   const world = new World(9)
   const set: string[] = []
   const failed: unknown[] = []
@@ -202,7 +202,7 @@ t.test('a value without room is adopted when there is room', async (t) => {
   t.strictSame(failed, [refusal], 'what will never find room is reported')
 })
 
-t.test('beside many keys a name is adopted at once, and a pattern over several turns', async (t) => {
+t.test('with many keys, an exact name is adopted immediately and a pattern incrementally', async (t) => {
   tune(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
@@ -222,7 +222,7 @@ t.test('beside many keys a name is adopted at once, and a pattern over several t
   await world.stop()
 })
 
-t.test('a believer that stops amid its search adopts nothing more, and the rest after its next start', async (t) => {
+t.test('stop() interrupts the adoption of matching keys, and a restart adopts the rest', async (t) => {
   tune(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
@@ -239,7 +239,7 @@ t.test('a believer that stops amid its search adopts nothing more, and the rest 
   await world.stop()
 })
 
-long('a deletion holds for a day; after a longer separation the sides merge, and both warn', async (t) => {
+long('a deletion survives a partition of under 24 hours; after a longer one, both peers warn', async (t) => {
   for (const [hours, value, count] of [
     [23, undefined, 0],
     [25, 'day', 2],
@@ -267,7 +267,7 @@ long('a deletion holds for a day; after a longer separation the sides merge, and
   }
 })
 
-t.test('a believer that starts again after a day warns, and skips the events that it has heard', async (t) => {
+t.test('a believer that restarts after a day warns, and does not receive the same event twice', async (t) => {
   const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   b.believe('mode')
@@ -283,7 +283,7 @@ t.test('a believer that starts again after a day warns, and skips the events tha
   t.strictSame(sim.violations, [])
 })
 
-t.test('a believer gives up its value for a later one that exceeds its limit', async (t) => {
+t.test('a believer drops its value when a newer one exceeds its maxValueBytes', async (t) => {
   const world = new World(1)
   const [a] = (await world.cluster(1)) as [Telepathine]
   const b = world.peer(0, [a.name], { maxValueBytes: 1_000 }).start()
@@ -296,7 +296,7 @@ t.test('a believer gives up its value for a later one that exceeds its limit', a
   await world.stop()
 })
 
-t.test('joined() waits until a wildcard has adopted the known keys', async (t) => {
+t.test('joined() waits until a wildcard pattern has adopted the existing keys', async (t) => {
   tune(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]

@@ -9,7 +9,7 @@ function stamped(stamps: HybridLogicalClock, ...rest: number[]): Uint8Array {
   return bytes
 }
 
-t.test('stamps rise even when the clock stands still or goes back', async (t) => {
+t.test('timestamps increase even if the wall clock stops or goes backward', async (t) => {
   let wall = Date.UTC(2026, 0)
   const stamps = new HybridLogicalClock(() => wall)
   let before = stamped(stamps)
@@ -21,7 +21,7 @@ t.test('stamps rise even when the clock stands still or goes back', async (t) =>
   }
 })
 
-t.test('a stamp exceeds all stamps that its writer has seen', async (t) => {
+t.test('a new timestamp is later than every timestamp that the writer has seen', async (t) => {
   const fast = new HybridLogicalClock(() => Date.UTC(2026, 0) + hour)
   const slow = new HybridLogicalClock(() => Date.UTC(2026, 0))
   const first = stamped(fast)
@@ -30,7 +30,7 @@ t.test('a stamp exceeds all stamps that its writer has seen', async (t) => {
   t.ok(isLater(stamped(slow), first))
 })
 
-t.test('an invalid stamp, or one from the far future, does not advance the clock', async (t) => {
+t.test('an invalid or far-future timestamp does not advance the clock', async (t) => {
   const wall = Date.UTC(2026, 0)
   const stamps = new HybridLogicalClock(() => wall)
   const absurd = Uint8Array.from([0x1f, 255, 255, 255, 255, 255, 255, 1])
@@ -44,7 +44,7 @@ t.test('an invalid stamp, or one from the far future, does not advance the clock
   )
 })
 
-t.test('values with equal stamps are ordered alike on all peers', async (t) => {
+t.test('values with equal timestamps are ordered the same way on all peers', async (t) => {
   const wall = () => Date.UTC(2026, 0)
   const a = stamped(new HybridLogicalClock(wall), 1)
   const b = stamped(new HybridLogicalClock(wall), 2)

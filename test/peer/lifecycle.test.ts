@@ -5,7 +5,7 @@ import { Simulation } from '../../simulation/simulation.js'
 import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 import { MemoryTransport, World } from '../fixtures/world.js'
 
-t.test('a drain that a plain stop has ended does not stop the next incarnation', async (t) => {
+t.test('a drain that was cut short by a plain stop() does not stop the restarted peer', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const [peer, other] = sim.peers as [Telepathine, Telepathine]

@@ -3,7 +3,7 @@ import t from 'tap'
 import { isSystemName, storedKey, systemKey, systemName, userKey } from '../../lib/peer/names.js'
 import { holds } from '../fixtures/holds.js'
 
-t.test("any key of a user comes back, and none is taken for the system's", async (t) => {
+t.test('every user key round-trips and is never mistaken for a system key', async (t) => {
   const key = fc.oneof(
     fc.string({ minLength: 1 }),
     fc.string().map((rest) => `\0${rest}`),
@@ -12,7 +12,7 @@ t.test("any key of a user comes back, and none is taken for the system's", async
   t.equal(storedKey('plain'), 'plain')
 })
 
-t.test("names of the system are nobody else's", async (t) => {
+t.test('system keys round-trip and are never mistaken for user keys', async (t) => {
   for (const name of ['wl', 'wsjob', 'x']) {
     t.equal(userKey(systemKey(name)), undefined)
     t.equal(systemName(systemKey(name)), name)

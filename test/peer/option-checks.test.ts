@@ -20,7 +20,7 @@ const nothing = (): void => undefined
 /** A custom transport, which doesn't support `network` or `tls`. */
 const someTransport = { open: nothing, sendDatagram: nothing, sendFrame: nothing, close: nothing }
 
-t.test('without options the protocol uses its defaults on loopback', async (t) => {
+t.test('without options, the settings are the frozen protocol defaults on loopback', async (t) => {
   const settings = checkOptions()
   t.strictSame({ ...settings.gossip }, { ...defaultConfig, maxValueBytes: defaultConfig.maxValueBytes + stampBytes })
   t.match(settings, { address: '127.0.0.1', bind: '127.0.0.1', addressMap: {}, emitValueOnHeartBeat: false })
@@ -28,7 +28,7 @@ t.test('without options the protocol uses its defaults on loopback', async (t) =
   t.throws(() => Object.assign(settings.gossip, { udp: false }), TypeError, 'frozen')
 })
 
-t.test('options reach the protocol', async (t) => {
+t.test('options are passed through to the gossip configuration', async (t) => {
   const { gossip } = checkOptions({
     cluster: 'blue',
     udp: false,
@@ -59,7 +59,7 @@ t.test('options reach the protocol', async (t) => {
   t.strictSame(decodeValue(gossip.metadata), { role: 'x' })
 })
 
-t.test("the detector's defaults follow the heartbeat interval", async (t) => {
+t.test("the failure detector's defaults scale with the heartbeat interval", async (t) => {
   t.match(checkOptions({ heartbeatIntervalMS: 1_000 }).gossip, {
     acceptablePauseMs: 1_500,
     minDeviationMs: 250,
@@ -73,7 +73,7 @@ t.test("the detector's defaults follow the heartbeat interval", async (t) => {
   })
 })
 
-t.test('single options override a preset', async (t) => {
+t.test('individual options override a preset', async (t) => {
   const wan = checkOptions({ preset: 'wan', heartbeatIntervalMS: 2_000 }).gossip
   t.match(wan, { gossipIntervalMs: 2_000, heartbeatIntervalMs: 2_000, acceptablePauseMs: 3_000 })
   t.match(checkOptions({ preset: 'local' }).gossip, { heartbeatIntervalMs: 250 })
@@ -91,7 +91,7 @@ t.test('a frame always has room for a key and a value', async (t) => {
   })
 })
 
-t.test('an unknown option is refused, and the nearest known one named', async (t) => {
+t.test('an unknown option throws an error that suggests the closest known option', async (t) => {
   const wrong: [object, RegExp][] = [
     [{ gossipInterval: 1 }, /unknown option gossipInterval: the nearest known is gossipIntervalMS/],
     [{ heartbeatInterval: 1 }, /the nearest known is heartbeatIntervalMS/],
@@ -100,7 +100,7 @@ t.test('an unknown option is refused, and the nearest known one named', async (t
   for (const [options, message] of wrong) t.throws(() => checkOptions(options), { code: 'ERR_OPTION', message })
 })
 
-t.test("an invalid value is refused with the option's name and rule", async (t) => {
+t.test("an invalid value throws an error with the option's name, its rule and the value", async (t) => {
   const wrong: [unknown, RegExp][] = [
     [{ gossipIntervalMS: 0 }, /gossipIntervalMS must be a number from 20 to 600000.*, got 0/],
     [{ heartbeatIntervalMS: '500' }, /heartbeatIntervalMS must be .*, got "500"/],
@@ -128,21 +128,21 @@ t.test("an invalid value is refused with the option's name and rule", async (t) 
   t.throws(() => checkOptions({ metadata: 'x'.repeat(2_000) }), { code: 'ERR_TOO_LARGE' })
 })
 
-t.test('a network key leaves less room in a datagram', async (t) => {
+t.test('a network key reduces the maximum datagram size by the encryption overhead', async (t) => {
   const { security, gossip } = checkOptions({ network: ['sixteen letters!', 'the one before it'] })
   t.type(security, Keyring)
   t.equal(gossip.maxDatagramBytes, defaultConfig.maxDatagramBytes - sealOverheadBytes)
   t.equal(gossip.udp, true)
 })
 
-t.test('certificates turn datagrams off', async (t) => {
+t.test('the tls option disables UDP', async (t) => {
   const { security, gossip } = checkOptions({ tls: certificatesOf('one') })
   t.type(security, Certificates)
   t.match(gossip, { udp: false, identified: true })
   t.type(checkOptions({ tls: certificatesOf('one'), address: '::1' }).security, Certificates)
 })
 
-t.test('errors about keys and certificates do not contain them', async (t) => {
+t.test('errors about network keys and certificates do not leak secrets', async (t) => {
   const one = certificatesOf('one')
   const wrong: [unknown, RegExp][] = [
     [{ network: 'Tr0ub4dor&3' }, /network must be a string of 16 characters or more.*, got a key of 11 characters/],
@@ -172,7 +172,7 @@ t.test('errors about keys and certificates do not contain them', async (t) => {
   t.notMatch(inspect(checkOptions({ tls: one }), { depth: 9, showHidden: true }), /PRIVATE/)
 })
 
-t.test('without a list of interfaces, the default of bind is all of them, with a warning', async (t) => {
+t.test('bind defaults to all interfaces, with a warning, if the interfaces cannot be listed', async (t) => {
   withoutInterfaces(t)
   const address = '203.0.113.9'
   const warnings = await warningsOf(() => t.equal(checkOptions({ address }).bind, '0.0.0.0'))
@@ -186,7 +186,7 @@ t.test('without a list of interfaces, the default of bind is all of them, with a
   t.strictSame(await warningsOf(() => unaffected.map((options) => checkOptions(options as never))), [])
 })
 
-t.test('the default of bind is the address if this machine has it, otherwise all interfaces', async (t) => {
+t.test('bind defaults to address if that is local, and to all interfaces otherwise', async (t) => {
   t.equal(checkOptions({ address: '::1' }).bind, '::1')
   t.equal(checkOptions({ address: 'LOCALHOST' }).bind, 'localhost')
   t.equal(checkOptions({ address: '203.0.113.9' }).bind, '0.0.0.0')
@@ -195,7 +195,7 @@ t.test('the default of bind is the address if this machine has it, otherwise all
   t.equal(checkOptions({ address: '203.0.113.9', bind: '127.0.0.1' }).bind, '127.0.0.1')
 })
 
-t.test('HTTP is off by default, and its options are checked', async (t) => {
+t.test('HTTP is off by default, and its options are validated', async (t) => {
   t.equal(checkOptions({}).http, undefined)
   t.equal(checkOptions({ http: false }).http, undefined)
   t.match(checkOptions({ address: '10.0.0.1', http: true }).http, { maxBodyBytes: 1 << 20, hosts: ['10.0.0.1'] })
@@ -222,7 +222,7 @@ t.test('HTTP is off by default, and its options are checked', async (t) => {
   t.throws(() => checkOptions({ server, http: true }), { code: 'ERR_OPTION', message: /http\.path is required/ })
 })
 
-t.test('a server that shares the port is refused where visitors could join, or peers look like visitors', async (t) => {
+t.test('the server option is rejected if web clients could join or peers would look like clients', async (t) => {
   const [plain, secure] = [createServer(), createSecure()]
   const network = 'a key of 16 characters'
   t.equal(checkOptions({ server: plain }).server, plain)

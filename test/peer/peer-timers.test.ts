@@ -2,7 +2,7 @@ import t from 'tap'
 import { PeerTimers } from '../../lib/peer/peer-timers.js'
 import { World } from '../fixtures/world.js'
 
-t.test('delays count from the start, and repeated timers run until the stop', async (t) => {
+t.test('timer delays are measured from start(), and repeating timers run until stop()', async (t) => {
   const world = new World()
   const agenda = new PeerTimers(world.clock)
   const done: string[] = []
@@ -17,7 +17,7 @@ t.test('delays count from the start, and repeated timers run until the stop', as
   t.strictSame(done, ['once 60', 'again 60', 'again 70'])
 })
 
-t.test('a new start repeats the timers that have not fired or that repeat', async (t) => {
+t.test('a restart reschedules repeating timers and timers that have not fired yet', async (t) => {
   const world = new World()
   const agenda = new PeerTimers(world.clock)
   const done: string[] = []

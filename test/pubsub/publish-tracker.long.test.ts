@@ -32,7 +32,7 @@ for (const [name, code] of Object.entries({
   'an event in the turn of the exit': `await peer.joined(); peer.say('c')`,
   'an event before a stop': `await peer.joined(); peer.say('c'); await peer.stop()`,
 })) {
-  t.test(`${name} arrives although its process exits`, async (t) => {
+  t.test(`${name} is delivered even though the sender exits immediately`, async (t) => {
     const { heard, stderr } = await runCommand(t, code)
     await until(() => heard.length === 1)
     t.equal(stderr, '')
@@ -43,7 +43,7 @@ for (const [name, code] of Object.entries({
   'the start': `peer.say('c')`,
   'the join': `await peer.ready(); peer.say('c'); await new Promise(setImmediate)`,
 })) {
-  t.test(`an exit warns of an event that waits for ${name}`, async (t) => {
+  t.test(`warns on exit if an unsent event is still waiting for ${name}`, async (t) => {
     t.match((await runCommand(t, code)).stderr, /ERR_STOPPED.*is exiting before .* has sent all its events; await/)
   })
 }

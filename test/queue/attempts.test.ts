@@ -1,7 +1,7 @@
 import t from 'tap'
 import { computeBackoffMs } from '../../lib/queue/attempts.js'
 
-t.test('a backoff doubles up to five minutes, and a longer one stays as it is', async (t) => {
+t.test('the backoff doubles up to five minutes, but a longer initial backoff is not capped', async (t) => {
   const longest = (backoffMs: number): number[] =>
     [1, 2, 3, 1_000].map((attempt) => computeBackoffMs(attempt, backoffMs, 1))
   t.strictSame(longest(100_000), [100_000, 200_000, 300_000, 300_000])

@@ -35,7 +35,7 @@ async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: 
 
 const skip = 'setDefaultCACertificates' in tls ? noOpenssl : 'this Node.js cannot change its default authorities'
 
-t.test('the error for an untrusted server', { skip }, async (t) => {
+t.test('the error for an untrusted server certificate', { skip }, async (t) => {
   const entry = pathToFileURL(join(await presentPackage(t), 'dist/lib/work/index.js'))
   const [root, other] = [authority('root'), authority('other')]
   const folder = t.testdir({ root: root.cert, other: other.cert })
@@ -57,7 +57,7 @@ t.test('the error for an untrusted server', { skip }, async (t) => {
   const url = await listening(t, 'postgres', certificate(root))
   const openssl = { NODE_OPTIONS: '--use-openssl-ca' }
 
-  await t.test("names the program's list and the remedy", async (t) => {
+  await t.test('suggests adding the CA if the program replaced the default CA list', async (t) => {
     const blame = /^ERR_QUEUE .*first certificate: .*setDefaultCACertificates.*add the server's authority to that list/
     for (const scheme of ['postgres', 'nats', 'amqps'] as const) {
       t.match(
@@ -72,7 +72,7 @@ t.test('the error for an untrusted server', { skip }, async (t) => {
     t.match(await failure(`'${url}'`, 'tls.rootCertificates', system), blame, "the system's store")
   })
 
-  await t.test('does not name the list for another cause', async (t) => {
+  await t.test('does not mention setDefaultCACertificates if the cause is something else', async (t) => {
     const plain = /^ERR_QUEUE PostgreSQL: (?!.*setDefaultCACertificates).*certificate/
     t.match(await failure(`'${url}'`, undefined, {}), plain, 'no list')
     t.match(await failure(`'${url}'`, undefined, openssl), plain, "no list, and OpenSSL's store")

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { decodeDeadLetter, encodeDeadLetter } from '../../lib/queue/dead-letter.js'
 
-t.test('dead letters survive a round trip, and truncated ones are recognised', (t) => {
+t.test('dead letters round-trip through encoding, and truncated ones decode to undefined', (t) => {
   const bytes = encodeDeadLetter(Uint8Array.of(1, 2), Uint8Array.of(3))
   t.strictSame([...bytes], [0, 0, 0, 2, 1, 2, 3])
   const { outcome, job } = decodeDeadLetter(bytes) ?? {}

@@ -28,7 +28,7 @@ function sharedQueue({ url }: Server): () => Promise<TestQueue> {
   return async () => ({ open: () => openQueue(url), remove: async () => undefined })
 }
 
-t.test('RabbitMQ keeps the contract', { skip: missing('rabbitmq-server') ?? false }, async (t) => {
+t.test('RabbitMQ satisfies the queue contracts', { skip: missing('rabbitmq-server') ?? false }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   // Create all RabbitMQ queues up front: one takes 1.5 s, and creating many concurrently takes no longer.
@@ -37,14 +37,16 @@ t.test('RabbitMQ keeps the contract', { skip: missing('rabbitmq-server') ?? fals
   await Promise.all([...services.map(create), first.add({ ...job('late', 'nobody'), delayMs: 600 })])
   await first.close()
   await contract(t, sharedQueue(server), { hasPriorities: false, countsAll: false, knowsJobs: false, isFaulty: false })
-  await t.test('for operators', async (t) => onCallContract(t, await openQueue(server.url, { name: 'operated' })))
+  await t.test('on-call operations contract', async (t) =>
+    onCallContract(t, await openQueue(server.url, { name: 'operated' })),
+  )
 })
 
-t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('JetStream satisfies the queue contracts', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
   const traits = { hasPriorities: false, countsAll: false, knowsJobs: true, isFaulty: false }
-  await t.test('of durable work', (t) => contract(t, sharedQueue(server), traits))
+  await t.test('durable job contract', (t) => contract(t, sharedQueue(server), traits))
   const nc = await connect({ servers: server.url })
   t.teardown(() => nc.close())
   const { streams } = await jetstreamManager(nc)
@@ -59,14 +61,16 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
   const settings = { name: 'telepathine', keepMs: 60_000 }
   const inProcess = async (): Promise<Queue> => new Queue(server.url, await openJetStream(server.url, settings))
   const queue = { open: inProcess, remove: async () => undefined, forget }
-  await t.test('of control', (t) => controlContract(t, async () => queue))
-  await t.test('its URL has no login, also if the password has # and @', async (t) => {
+  await t.test('job control contract', (t) => controlContract(t, async () => queue))
+  await t.test('queue.url omits the credentials, even if the password contains # and @', async (t) => {
     const opened = await openQueue(server.url.replace('//', '//user:a#b@c@'))
     t.teardown(() => opened.close())
     t.equal(opened.url, server.url)
   })
-  await t.test('for operators', async (t) => onCallContract(t, await openQueue(server.url, { name: 'operated' })))
-  await t.test('of locks', (t) => lockContract(t, () => openQueue(server.url)))
-  await t.test('of values', (t) => valueContract(t, () => openQueue(server.url)))
-  await t.test('of schedules', (t) => scheduleContract(t, () => openQueue(server.url)))
+  await t.test('on-call operations contract', async (t) =>
+    onCallContract(t, await openQueue(server.url, { name: 'operated' })),
+  )
+  await t.test('lock contract', (t) => lockContract(t, () => openQueue(server.url)))
+  await t.test('value contract', (t) => valueContract(t, () => openQueue(server.url)))
+  await t.test('schedule contract', (t) => scheduleContract(t, () => openQueue(server.url)))
 })

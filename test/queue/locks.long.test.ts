@@ -7,7 +7,7 @@ t.setTimeout(fileMs)
 
 for (const engine of ['file', 'nats'] as const) {
   const skip = engine === 'nats' && (missing('nats-server') ?? false)
-  t.test(`one process at a time holds a lock of a ${engine} queue, despite failures`, { skip }, async (t) => {
+  t.test(`a lock on a ${engine} queue stays exclusive despite failures`, { skip }, async (t) => {
     const calm = await runRounds({ engine, rounds: 100, faults: [] })
     t.match(calm, { overlaps: 0, refused: 0, violations: [] })
     const { violations } = await runRounds({ engine, rounds: 300, faults: faultsOf(engine) })

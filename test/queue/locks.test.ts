@@ -11,14 +11,14 @@ import { lockContract } from './fixtures/lock-contract.js'
 import { ManualEngine } from './fixtures/manual.js'
 import { memoryQueue } from './fixtures/memory.js'
 
-t.test('locks in a folder', async (t) => {
+t.test('a file queue satisfies the lock contract', async (t) => {
   const url = pathToFileURL(await folder(t)).href
   await lockContract(t, () => openQueue(url))
 })
 
-t.test('locks in memory', (t) => lockContract(t, memoryQueue().open))
+t.test('a memory queue satisfies the lock contract', (t) => lockContract(t, memoryQueue().open))
 
-t.test('invalid names, functions and options are refused', async (t) => {
+t.test('lock() rejects invalid names, functions and options', async (t) => {
   const queue = await openQueue(`file:${await folder(t)}`)
   t.teardown(() => queue.close())
   const act = (): boolean => t.fail('called')
@@ -31,7 +31,7 @@ t.test('invalid names, functions and options are refused', async (t) => {
   }
 })
 
-t.test('a wait of more than 25 days ends', async (t) => {
+t.test('a wait longer than the 25-day timer limit times out on schedule', async (t) => {
   const clock = new VirtualClock(1_800_000_000_000)
   const locks = { lock: ({ signal }: LockRequest) => once(signal, 'abort').then(() => undefined) }
   const queue = new Queue('manual', Object.assign(new ManualEngine(), { locks }), clock)
@@ -46,7 +46,7 @@ t.test('a wait of more than 25 days ends', async (t) => {
   await refused
 })
 
-t.test('an engine without locks says which engines have them', async (t) => {
+t.test('the error for an engine without locks lists the engines that support them', async (t) => {
   const queue = new Queue('manual', new ManualEngine())
   const refused = { code: 'ERR_OPTION', message: /a queue in a directory \(file:\) or on NATS JetStream \(nats:\)/ }
   await t.rejects(

@@ -78,7 +78,7 @@ for (const [workers, killsInMs, healthyMs, test] of [
   })
 }
 
-t.test('quarantined jobs of all names begin one at a time, with one warning', async (t) => {
+t.test('quarantined jobs start one at a time across all names, with a single warning', async (t) => {
   const { sim, begun, serve } = await afterCrashes([['a'], ['b'], ['a'], ['b', { priority: 1 }]])
   const warnings = await warningsOf(() => (serve(1, 100), sim.run(1_000)))
   t.strictSame(
@@ -89,7 +89,7 @@ t.test('quarantined jobs of all names begin one at a time, with one warning', as
   t.match(warnings.join(), /one per minute.*deploy without a SIGTERM handler.*peer\.stop\(\{ grace \}\)/)
 })
 
-t.test('the next quarantined job begins after a minute', async (t) => {
+t.test('the next quarantined job starts after a minute, even if the previous one still runs', async (t) => {
   const { sim, begun, serve } = await afterCrashes(jobsOf(3))
   serve(1, 500_000)
   await sim.run(130_000)
@@ -99,7 +99,7 @@ t.test('the next quarantined job begins after a minute', async (t) => {
   )
 })
 
-t.test('a waiting job takes no slot, costs no attempt, and goes to another worker', async (t) => {
+t.test('a waiting quarantined job uses no slot or attempt, and another worker can take it', async (t) => {
   const { sim, work, tokens, begun, serve } = await afterCrashes(jobsOf(3))
   serve(1, 10_000, 2)
   await sim.run(100)
@@ -124,7 +124,7 @@ t.test('a backlog of ordinary jobs does not starve quarantined ones', async (t) 
   )
 })
 
-t.test('a pause and a limit hold when a quarantined job begins', async (t) => {
+t.test('quarantined jobs respect pauses and rate limits', async (t) => {
   const { sim, work, begun, serve } = await afterCrashes(jobsOf(4))
   serve(1, 100)
   await sim.run(50)
@@ -136,7 +136,7 @@ t.test('a pause and a limit hold when a quarantined job begins', async (t) => {
   t.strictSame(begun.flat(), [0, 0, 1, 1_000, 2, 2_000, 3, 3_000])
 })
 
-t.test('a quarantined job can expire, and be cancelled, while it waits', async (t) => {
+t.test('a waiting quarantined job can expire or be cancelled', async (t) => {
   const expiresAt = (await queuedCrew(1)).sim.now() + 5_000
   const { crew, sim, work, tokens, begun, serve } = await afterCrashes([['a'], ['a', { expiresAt }], ['a'], ['a']])
   serve(1, 10_000)
@@ -148,7 +148,7 @@ t.test('a quarantined job can expire, and be cancelled, while it waits', async (
   t.strictSame(await work.queues(), [])
 })
 
-t.test('errors and an orderly stop are no losses', async (t) => {
+t.test('handler errors and a graceful shutdown do not count toward quarantine', async (t) => {
   const { crew, sim, restart, begun, serve } = await afterCrashes(jobsOf(3, { backoff: 1 }), 1)
   const worker = restart(2)
   worker.serve('a', (_, { attempt }) => (attempt < 4 ? Promise.reject(new Error('no')) : forEver()), { durable: true })
@@ -159,7 +159,7 @@ t.test('errors and an orderly stop are no losses', async (t) => {
   t.equal(begun.length, 3)
 })
 
-t.test('an error between two losses does not hide the first', async (t) => {
+t.test('a handler error between two lost workers does not reset the loss count', async (t) => {
   const { sim, restart, begun, serve } = await afterCrashes(jobsOf(3, { backoff: 1 }), 1)
   restart(1).serve('a', (_, { attempt }) => (attempt < 3 ? Promise.reject(new Error('no')) : forEver()), {
     durable: true,
@@ -170,7 +170,7 @@ t.test('an error between two losses does not hide the first', async (t) => {
   t.equal(begun.length, 1)
 })
 
-t.test('retry() begins the count of losses anew', async (t) => {
+t.test('retry() resets the worker loss count', async (t) => {
   const { sim, work, tokens, begun, serve } = await afterCrashes(jobsOf(3, { attempts: 2 }))
   serve(1, 100)
   await sim.run(10)

@@ -4,30 +4,30 @@ import t from 'tap'
 import { partsByPath, partsOf, repeats } from './changes.js'
 import { top } from './suites.js'
 
-t.test('a source touches the parts of its row and of its own tests', async (t) => {
+t.test('a changed source file selects the CI parts mapped to its path, and those of its tests', async (t) => {
   const parts = ['cases', 'guides-package', 'long-others', 'programs', 'releases-real', 'runtimes']
   t.strictSame(partsOf(['lib/servent/new.ts', 'CHANGELOG.md']), parts)
 })
 
-t.test('a test touches the parts that run it', async (t) => {
+t.test('a changed test file selects the CI parts that run it', async (t) => {
   t.strictSame(partsOf(['test/queue/amqp/keys.long.test.ts']), ['brokers-engines', 'newer'])
   t.strictSame(partsOf(['test/cluster/upgrade.long.test.ts']), ['compression', 'nodes-20', 'releases-real'])
   t.strictSame(partsOf(['test/files/sync.test.ts']), ['archive', 'cases', 'laptop', 'nodes', 'releases-real'])
 })
 
-t.test('the transport and its tests touch the compression part', async (t) => {
+t.test('a change to the transport or its tests selects the compression part', async (t) => {
   for (const path of ['lib/net/tcp/frame.ts', 'test/net/sockets.test.ts', 'test/cluster/authority.long.test.ts']) {
     t.ok(partsOf([path]).includes('compression'), path)
   }
 })
 
-t.test('a file with unknown users touches all parts', async (t) => {
+t.test('a change to an unmapped file selects all CI parts', async (t) => {
   for (const path of ['lib/new/a.ts', 'lib/common/errors.ts', 'test/fixtures/until.ts', 'package.json', '.ci/deep']) {
     t.strictSame(partsOf(['CHANGELOG.md', path]), ['all'], path)
   }
 })
 
-t.test('the tables name only paths and parts that exist', async (t) => {
+t.test('the mapping tables refer only to paths and CI parts that exist', async (t) => {
   const script = readFileSync(join(top, '.ci/deep'), 'utf8')
   const names = [...Object.values(partsByPath), ...Object.values(repeats)].join(' ').match(/\S+/g) ?? []
   t.strictSame(

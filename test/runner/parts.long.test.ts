@@ -42,7 +42,7 @@ async function repository(t: Test) {
   return { cwd, commit, deep }
 }
 
-t.test('an interrupted run ends its processes, resumes, and counts the earlier parts', async (t) => {
+t.test('an interrupted run kills its processes, and the next run resumes with the earlier counts', async (t) => {
   const { cwd, deep } = await repository(t)
   t.equal(deep([], 'sleep 999 & echo $! > pid.log; kill -INT $$; wait').status, 130)
   await until(() => !isAlive(Number(readFileSync(join(cwd, 'pid.log'), 'utf8'))))
@@ -53,7 +53,7 @@ t.test('an interrupted run ends its processes, resumes, and counts the earlier p
   t.strictSame(deep(['--again', 'search']).ran, ['search-a', 'search-b'])
 })
 
-t.test('a part runs again if it has failed or could not check', async (t) => {
+t.test('a part runs again if it failed or could not run its checks', async (t) => {
   const { deep } = await repository(t)
   deep()
   t.match(deep(['--again'], 'false'), { status: 1, stdout: /\n4 passed, 1 failed\n$/ })
@@ -61,7 +61,7 @@ t.test('a part runs again if it has failed or could not check', async (t) => {
   t.strictSame(deep().ran, ['search-a'])
 })
 
-t.test('a result does not hold after a commit, an edit or a new file', async (t) => {
+t.test('a commit, an edit or a new file invalidates cached results', async (t) => {
   const { cwd, commit, deep } = await repository(t)
   const write = (text: string) => () => writeFileSync(join(cwd, 'new file'), text)
   deep(['cost'])
@@ -71,7 +71,7 @@ t.test('a result does not hold after a commit, an edit or a new file', async (t)
   }
 })
 
-t.test('--changed chooses by committed and new files', async (t) => {
+t.test('--changed selects parts based on committed and untracked files', async (t) => {
   const { cwd, commit, deep } = await repository(t)
   const since = (name: string): unknown => JSON.parse(deep(['--changed', name, '--json']).stdout)
   mkdirSync(join(cwd, 'bench'))
@@ -82,7 +82,7 @@ t.test('--changed chooses by committed and new files', async (t) => {
   t.strictSame(since('HEAD'), all)
 })
 
-t.test('a wrong argument is refused before any part runs', async (t) => {
+t.test('an invalid argument is rejected before any part runs', async (t) => {
   const { deep } = await repository(t)
   for (const args of [['--changed'], ['--changed', 'nothing'], ['nothing']]) {
     t.match(deep(['cost', ...args]), { status: 2, stderr: /must .*, got nothing\n$/, stdout: /^$/ })

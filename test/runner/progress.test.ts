@@ -17,12 +17,12 @@ function shownOn(output: { isTTY?: boolean; columns?: number }): string[] {
   return text.split('\r\u001B[K')
 }
 
-t.test('a terminal shows the counts in one line, which is erased at the end', async (t) => {
+t.test('shows progress on one terminal line, and erases it at the end', async (t) => {
   const lines = ['0 of 2 files, 0 passed, 0 failed, 0 s', '1 of 2 files, 2 passed, 1 failed, 1 s']
   t.strictSame(shownOn({ isTTY: true }), ['', ...lines, ''])
   t.strictSame(shownOn({ isTTY: true, columns: 7 }), ['', '0 of 2', '1 of 2', ''], 'the line fits')
 })
 
-t.test('a pipe gets no progress', async (t) => {
+t.test('prints no progress to a pipe', async (t) => {
   t.strictSame(shownOn({}), [''])
 })

@@ -40,13 +40,13 @@ ok 4 - sound # time=1ms
 1..4
 `
 
-t.test('a failure is reported once, with its file, its tests and its diagnostics', async (t) => {
+t.test('reports a failure once, with its file, enclosing tests and diagnostics', async (t) => {
   t.strictSame(reportOf(output, 1).failures, [
     { name: 'test/a.test.ts > outer > inner > should be equal', details: ['diff: |', '  not ok 7 - quoted'] },
   ])
 })
 
-t.test('assertions and skips are counted, and files are timed', async (t) => {
+t.test('counts passed assertions and skips, and times each file', async (t) => {
   const { passed, skipped, leftOut, times } = reportOf(output, 1)
   t.strictSame([passed, skipped], [2, 2])
   t.strictSame(leftOut, ['test/b.test.ts > on NATS # SKIP LEFT OUT: there is no server'])
@@ -65,7 +65,7 @@ t.test('a test that fails without a failed assertion is reported', async (t) => 
   ])
 })
 
-t.test('a process fails if it ends early or badly, although no assertion failed', async (t) => {
+t.test('reports an early or abnormal process exit even if no assertion failed', async (t) => {
   t.strictSame(namesOf(reportOf('ok 1\n1..1', 0)), [])
   t.strictSame(namesOf(reportOf('ok 1\n1..1', 1)), ['test/folder > the process ended with 1 after its tests'])
   t.match(namesOf(reportOf('1..0 # no tests found', 0)), [/ended with 0 before/])
@@ -74,7 +74,7 @@ t.test('a process fails if it ends early or badly, although no assertion failed'
   ])
 })
 
-t.test('a test that tap refuses after its end is a failure', async (t) => {
+t.test('reports a failure if a test is defined after tap has ended', async (t) => {
   const error = 'Error: cannot create subtest after parent test ends'
   t.strictSame(namesOf(reportOf(`ok 1\n1..1\n# file: test/b.test.ts\n${error}`, 0)), [`test/b.test.ts > ${error}`])
 })

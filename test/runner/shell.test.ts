@@ -3,7 +3,7 @@ import t from 'tap'
 import { spawnShell } from '../fixtures/shell.js'
 
 // This matters because a guide's command is considered started as soon as its shell prints anything.
-t.test('a shell prints nothing of its own', { skip: process.platform === 'win32' }, async (t) => {
+t.test('a shell prints only the output of its commands', { skip: process.platform === 'win32' }, async (t) => {
   const home = t.testdir({ '.bashrc': 'echo settings', '.zshrc': 'echo settings' })
   for (const hasInput of [true, false]) {
     const { stdout, stderr } = spawnShell('echo one', hasInput, { env: { PATH: process.env['PATH'], HOME: home } })

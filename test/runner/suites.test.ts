@@ -31,12 +31,12 @@ t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', a
   t.ok(inDeep.includes('cases'))
 })
 
-t.test('a new long test stays out of the gate', async (t) => {
+t.test('a new long test is not added to the gate suite by default', async (t) => {
   t.equal(suiteOf('test/new/thing.long.test.ts'), 'long-others')
   t.equal(suiteOf('test/peer/serving/thing.deep.test.ts'), 'long-others')
 })
 
-t.test('each test that runs beside the latest release is repeated beside all', async (t) => {
+t.test('each test that runs against the latest release is also run against all releases', async (t) => {
   const parts = captures(read('.ci/deep'), /^part (\S+) .* with_all_releases suite\b/gm)
   t.strictSame(
     parts.flatMap(filesOf).sort(),
@@ -44,7 +44,7 @@ t.test('each test that runs beside the latest release is repeated beside all', a
   )
 })
 
-t.test('each folder of lib has quick tests', async (t) => {
+t.test('each directory in lib has quick tests', async (t) => {
   const tested = new Set(
     quickFiles()
       .filter((file) => /^ *t\.test\(/m.test(read(file)))
@@ -56,7 +56,7 @@ t.test('each folder of lib has quick tests', async (t) => {
   )
 })
 
-t.test('each folder of quick tests runs in exactly one process', async (t) => {
+t.test('each directory of quick tests runs in exactly one process', async (t) => {
   const folders = groupsOf(quickFiles()).flatMap(([, folders]) => folders)
   t.strictSame(folders.sort(), [...new Set(quickFiles().map(folderOf))].sort())
 })
@@ -68,7 +68,7 @@ t.test('the runner finds each file with long cases', async (t) => {
   )
 })
 
-t.test('each entry of a deep suite selects a file', async (t) => {
+t.test('each path prefix of a deep suite matches a file', async (t) => {
   for (const [suite, starts] of Object.entries(deepSuites)) {
     t.strictSame(
       starts.filter((start) => !filesOf(suite).some((file) => file.startsWith(start))),
@@ -78,20 +78,20 @@ t.test('each entry of a deep suite selects a file', async (t) => {
   }
 })
 
-t.test('each crowd is a test file', async (t) => {
+t.test('each file that is listed as CPU-heavy exists', async (t) => {
   t.strictSame(
     crowds.filter((file) => !testFiles().includes(file)),
     [],
   )
 })
 
-t.test('the nightly workflow gets each part of .ci/deep', onLinux, async (t) => {
+t.test('the nightly workflow runs every part of .ci/deep', onLinux, async (t) => {
   const json = execFileSync('bash', [join(top, '.ci/deep'), '--json'], { encoding: 'utf8' })
   t.strictSame(JSON.parse(json), captures(read('.ci/deep'), /^part (\S+) /gm))
   t.match(read('.github/workflows/deep.yml'), 'names=$(.ci/deep --json)')
 })
 
-t.test('.taprc has the environment of the runner', async (t) => {
+t.test('.taprc sets the same environment variables as the runner', async (t) => {
   const settings = Object.entries(testEnv).map(([name, value]) => `${name}=${value}`)
   t.match(read('.taprc'), `test-env: [${settings.join(', ')}]`)
 })

@@ -13,7 +13,7 @@ class Box {
   fills = (count: number): Promise<void> => until(() => this.#names.length === count, 0)
 }
 
-t.test('a failed wait shows the variables and results that its condition sees', async (t) => {
+t.test('a timeout reports the variables and call results in the condition', async (t) => {
   const [box, wanted] = [new Box(), 2]
   t.strictSame(await linesOf(until(async () => (await box.names()).length === wanted, 0)), [
     'wanted: 2',
@@ -22,7 +22,7 @@ t.test('a failed wait shows the variables and results that its condition sees', 
   ])
 })
 
-t.test('a failed wait follows an optional chain', async (t) => {
+t.test('a timeout reports each step of an optional chain', async (t) => {
   const lists = new Map<number, number[]>()
   t.strictSame(await linesOf(until(() => lists.get(1)?.includes(2) === true, 0)), [
     'lists: Map(0) {}',
@@ -31,6 +31,6 @@ t.test('a failed wait follows an optional chain', async (t) => {
   ])
 })
 
-t.test('a failed wait shows the variables of a condition that has private fields', async (t) => {
+t.test('a timeout reports variables even if the condition uses private fields', async (t) => {
   t.strictSame(await linesOf(new Box().fills(2)), ['count: 2'])
 })

@@ -9,11 +9,11 @@ import { loweredPersistenceThresholds } from './thresholds.js'
 const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), switchesFor(false)).plan)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
 
-t.test('a seed gives the same plan each time, and that survives JSON', async (t) => {
+t.test('a seed always generates the same plan, which survives a JSON round trip', async (t) => {
   for (const seed of [1, 125, 250]) t.strictSame(JSON.parse(JSON.stringify(generatePlan(seed))), generatePlan(seed))
 })
 
-t.test('the switches leave plans with every feature, step, command and threshold', async (t) => {
+t.test('plans still cover every feature, step, command and threshold after switches are applied', async (t) => {
   const steps = plans.flatMap((plan) => plan.steps)
   t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
   t.strictSame(
@@ -62,7 +62,7 @@ t.test('the switches leave plans with every feature, step, command and threshold
   ])
 })
 
-t.test('plans range from one peer to over sixty, to millions of writes and to 60 days', async (t) => {
+t.test('plans range from 1 to over 60 peers, and include over a million writes and a 60-day wait', async (t) => {
   const sizes = plans.map(
     ({ steps }) => new Set(steps.flatMap((step) => (step.op === 'start' ? step.machine : []))).size,
   )
@@ -76,7 +76,7 @@ t.test('plans range from one peer to over sixty, to millions of writes and to 60
   t.ok(plans[125]!.steps.some((step) => step.op === 'wait' && step.ms === 60 * 86_400_000))
 })
 
-t.test('the 60 days pass with at most two dials of a missing seed each second, and often after faults', async (t) => {
+t.test('the 60-day wait starts with at most two unreachable seeds to dial, often after peers exit', async (t) => {
   const runs = Array.from({ length: 100 }, (_, index) => {
     const up = new Map<number, readonly number[]>()
     let hasEnded = false
@@ -91,7 +91,7 @@ t.test('the 60 days pass with at most two dials of a missing seed each second, a
   t.ok(runs.filter(({ hasEnded }) => hasEnded).length >= 10)
 })
 
-t.test('the switches for releases spare only the peers of a release from the faults that last', async (t) => {
+t.test('release switches exempt only peers of older releases from persistent faults', async (t) => {
   const start = { op: 'start', seeds: 'name', profile: 0, listens: true } as const
   const starts: Step[] = [
     { ...start, machine: 0, release: 0 },
@@ -108,7 +108,7 @@ t.test('the switches for releases spare only the peers of a release from the fau
   t.match(switched({ op: 'visit', first: 2, count: 200, seed: 0 }), [{ op: 'visit' }])
 })
 
-t.test('narrow links meet overloads and healed partitions, with keys, maps and events', async (t) => {
+t.test('low-bandwidth plans combine overloads and healed partitions with keys, maps and events', async (t) => {
   const kinds = plans.flatMap(({ steps }) => {
     const before = steps.slice(0, steps.findIndex(({ op }) => op === 'catchUp') + 1)
     const round = before.slice(before.findLastIndex(({ op }) => op === 'settle'))
@@ -120,7 +120,7 @@ t.test('narrow links meet overloads and healed partitions, with keys, maps and e
   t.strictSame(sorted(kinds), expected)
 })
 
-t.test('counterHandoff is on for none, some or all of the processes that count', async (t) => {
+t.test('plans enable counterHandoff for none, some or all of the processes', async (t) => {
   const kinds = plans.flatMap(({ world, steps }) => {
     const options = steps.flatMap((step) => (step.op === 'start' ? String(step.counterHandoff === true) : []))
     return world.features.includes('counters') && options.length > 10 ? sorted(options).join() : []

@@ -16,27 +16,27 @@ async function writeReleased(name: string, file: string): Promise<SavedPlan> {
   return plan
 }
 
-t.test('fixed seeds of entities break no rule', async (t) => {
+t.test('the entity search finds no violations with fixed seeds', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '11', '--count', '10')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
   t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
-t.test('a seed of entities that meets the known fault of listeners counts it, and passes', async (t) => {
+t.test('an entity run that hits the known issue with listeners counts it, and passes', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '1798770368')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bgap:refuse 1\b/m)
 })
 
 for (const { version, commit } of besideReleases) {
-  t.test(`fixed seeds break no rule beside ${version}`, async (t) => {
+  t.test(`fixed seeds find no violations in a mixed cluster with ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))
     t.equal(code, 0, output)
   })
 }
 
-t.test('fixed seeds break no rule with signed logs', async (t) => {
+t.test('fixed seeds find no violations with signed logs', async (t) => {
   const { code, output } = await search(t, '--signed', '--seed', '1', '--count', '4')
   t.equal(code, 0, output)
 })
@@ -48,7 +48,7 @@ const lastAffected = [
 ]
 
 for (const { name, version, commit } of lastAffected) {
-  t.test(`the plan ${name} breaks its rule with peers of ${version}, unless its switch applies`, async (t) => {
+  t.test(`the ${name} plan violates its rule on ${version}, unless its switch is on`, async (t) => {
     const file = join(t.testdir(), 'plan.json')
     const plan = await writeReleased(name, file)
     const args = ['--plan', file, '--beside', await releasedPackage(commit)]
@@ -57,21 +57,21 @@ for (const { name, version, commit } of lastAffected) {
   })
 }
 
-t.test('the switches for 1.5.0, 1.7.0 and 1.8.0 hide no fault of a later release', async (t) => {
+t.test('the switches for bugs in 1.5.0, 1.7.0 and 1.8.0 do not apply to later releases', async (t) => {
   t.notOk(hasBugsThroughV15(await loadRelease(await releasedPackage('4c08375'))))
   t.notOk(hasBugsThroughV15(present))
   t.notOk(hasSilentGaps(present))
   for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasDiscoveryBugs(release))
 })
 
-t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {
+t.test('only releases up to 1.6.0 are exempt from the low-bandwidth rules', async (t) => {
   for (const { version, commit } of releases.filter((each) => ['1.6.0', '1.7.0'].includes(each.version))) {
     t.equal(lacksPulls(await loadRelease(await releasedPackage(commit))), version === '1.6.0')
   }
   t.notOk(lacksPulls(present))
 })
 
-t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {
+t.test('a violation exits with code 1, prints a replay command, and shrinks to a failing plan', async (t) => {
   const allowed = ['--beside', await releasedPackage('031fd48'), '--allow', 'counter-peers-disagree']
   const file = join(t.testdir(), 'plan.json')
   const kept = join(t.testdirName, 'released.json')
@@ -82,10 +82,10 @@ t.test('a finding ends with 1 and a command that repeats it, and shrinks to a pl
   t.match(await search(t, '--plan', file, ...allowed), { code: 1, output: /^violated: .* sharedAgrees /m })
 })
 
-t.test('an unknown switch is refused with the names of the known ones', async (t) => {
+t.test('rejects an unknown switch and lists the known ones', async (t) => {
   t.match(await search(t, '--allow', 'nothing'), { code: 1, output: /a list of .*counter-peers-disagree/ })
 })
 
-t.test('a plan that cannot be read is refused with its name', async (t) => {
+t.test('rejects an unreadable plan and reports its path', async (t) => {
   t.match(await search(t, '--plan', 'absent.json'), { code: 1, output: /^error: --plan must .* got absent\.json/ })
 })

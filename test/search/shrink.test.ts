@@ -3,7 +3,7 @@ import { generatePlan } from './generate-plan.js'
 import { defaultLimits, type Plan } from './plan.js'
 import { shrink } from './shrink.js'
 
-t.test('keeps only the steps, sizes and settings that a fault needs', async (t) => {
+t.test('keeps only the steps, sizes and settings needed to reproduce a failure', async (t) => {
   const drawn = generatePlan(7)
   const burst = { op: 'set', space: 'keys', key: 'z', shape: 'bytes', size: 99, count: 800, heedsDrain: false } as const
   const steps = [{ op: 'heal' }, ...drawn.steps, { op: 'run', machine: 99, command: burst }] as const

@@ -14,7 +14,7 @@ async function broken(name: string, switches: readonly string[]): Promise<string
   return (await run(plan, { unchecked })).findings.map(({ rule }) => rule)
 }
 
-t.test('each open fault has a kept plan', async (t) => {
+t.test('each known issue has a regression plan', async (t) => {
   t.strictSame(
     Object.keys(knownIssues).filter((name) => !kept.includes(name)),
     [],
@@ -22,11 +22,14 @@ t.test('each open fault has a kept plan', async (t) => {
 })
 
 for (const name of kept) {
-  t.test(`${name} ${name in knownIssues ? 'is still there, and its switch avoids it' : 'stays mended'}`, async (t) => {
-    t.strictSame(await broken(name, switchesFor(false)), [])
-    if (!(name in knownIssues)) return
-    const { rule } = await readPlan(join(folder, `${name}.json`))
-    const others = switchesFor(false).filter((other) => other !== name)
-    t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
-  })
+  t.test(
+    `the bug ${name} ${name in openFaults ? 'is still there, and its switch avoids it' : 'stays mended'}`,
+    async (t) => {
+      t.strictSame(await broken(name, switchesFor(false)), [])
+      if (!(name in knownIssues)) return
+      const { rule } = await readPlan(join(folder, `${name}.json`))
+      const others = switchesFor(false).filter((other) => other !== name)
+      t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
+    },
+  )
 }

@@ -4,7 +4,7 @@ import { maxEncodedBytes, corruptId, flatShapes, idOf, createValue, nestedShapes
 
 const id = 7_000_000_042
 
-t.test('a value keeps its number through the encoder, within the size that is assumed for it', async (t) => {
+t.test('a generated value keeps its ID when encoded, and fits its estimated size', async (t) => {
   for (const shape of [...flatShapes, ...nestedShapes]) {
     for (const size of [0, 1, 30]) {
       const bytes = encodeValue(createValue(id, { shape, size }), Infinity).slice()
@@ -13,7 +13,7 @@ t.test('a value keeps its number through the encoder, within the size that is as
   }
 })
 
-t.test('a value that was cut or overwritten has no number', async (t) => {
+t.test('a truncated or overwritten value is reported as damaged', async (t) => {
   const text = createValue(id, { shape: 'text', size: 50 }) as string
   const bytes = createValue(id, { shape: 'bytes', size: 50 }) as Buffer
   const record = createValue(id, { shape: 'record', size: 50 })

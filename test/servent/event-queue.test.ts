@@ -31,7 +31,7 @@ function harness() {
   return { batches, errors, add, settled, confirm }
 }
 
-t.test('events of one turn form a batch, later ones wait until it is confirmed', async (t) => {
+t.test('batches events from the same tick, and holds later ones until the batch is acknowledged', async (t) => {
   const { batches, add, settled, confirm } = harness()
   add(1, 2, 3)
   await settled()
@@ -50,7 +50,7 @@ t.test('events of one turn form a batch, later ones wait until it is confirmed',
   t.strictSame(batches, [[1, 2, 3], [4, 5], [6]])
 })
 
-t.test('a batch has at most 1 MiB, except for a single larger event', async (t) => {
+t.test('limits a batch to 1 MiB, except for a single larger event', async (t) => {
   const { batches, add, settled, confirm } = harness()
   add(600_000, 600_000, 2_000_000, 10, 20)
   await settled()
@@ -68,7 +68,7 @@ t.test('a lost batch is reported, and the next one is sent', async (t) => {
   t.strictSame(batches, [[1], [2]])
 })
 
-t.test('the queue is bounded, and accepts events again when batches are sent', async (t) => {
+t.test('rejects events when the queue is full, and accepts them again once batches are sent', async (t) => {
   const { batches, add, settled, confirm } = harness()
   t.strictSame(add(10 << 20, 20 << 20, 30 << 20, 20 << 20, 1), [true, true, true, false, true])
   await settled()

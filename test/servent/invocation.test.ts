@@ -77,7 +77,7 @@ t.test('errors, exceptions, unknown methods and invalid calls reject with a code
   await rejected
 })
 
-t.test('a second answer throws and is not sent', async (t) => {
+t.test("a second response throws and isn't sent", async (t) => {
   const { nodes, peer } = await pair()
   const errors: string[] = []
   nodes.servent(1).on('error', ({ message }) => errors.push(message))
@@ -92,7 +92,7 @@ t.test('a second answer throws and is not sent', async (t) => {
   t.strictSame(errors, ['should not sent twice.'])
 })
 
-t.test('list returns all methods exposed to the caller, with those in tables', async (t) => {
+t.test('list returns every method exposed to the caller, including those in nested objects', async (t) => {
   const { nodes, peer } = await pair()
   const method = (): void => undefined
   const constants = { signals: { kill: method } }
@@ -127,7 +127,7 @@ t.test('broadcastInvoke returns the number of peers, and calls back for each', a
   await nodes.sim.run(100)
 })
 
-t.test('a method can invoke methods of all peers', async (t) => {
+t.test('an exposed method can invoke methods on all peers', async (t) => {
   const nodes = await Nodes.of(3)
   const [answers, callback] = collect()
   for (const servent of nodes.servents) {
@@ -144,7 +144,7 @@ t.test('a method can invoke methods of all peers', async (t) => {
   t.strictSame(answers.map(([, result]) => (result as { leaf: string }).leaf).sort(), ids)
 })
 
-t.test('an invocation fails in bounded time if the peer dies or never answers', async (t) => {
+t.test('an invocation fails instead of hanging if the peer dies or never responds', async (t) => {
   const { nodes, peer } = await pair()
   nodes.servent(1).expose('never', () => undefined)
   const [answers, callback] = collect()
@@ -177,7 +177,7 @@ t.test('a callback that throws is called once, and its servent emits the error',
   t.strictSame(errors, ['in a callback'])
 })
 
-t.test('methods and results may use the names of object properties', async (t) => {
+t.test('methods and result keys can have the names of Object.prototype properties', async (t) => {
   const { nodes, peer } = await pair()
   for (const name of ['toString', 'constructor', 'hasOwnProperty']) {
     nodes.servent(1).expose(name, function () {
@@ -189,14 +189,14 @@ t.test('methods and results may use the names of object properties', async (t) =
   }
 })
 
-t.test('a value that cannot be exposed is refused', async (t) => {
+t.test('expose() rejects an invalid name or value', async (t) => {
   const servent = new Servent()
   t.throws(() => servent.expose('', () => 1), { code: 'ERR_KEY' })
   t.throws(() => servent.expose('a', 1 as never), { code: 'ERR_OPTION' })
   t.throws(() => servent.expose('a', null as never), { code: 'ERR_OPTION' })
 })
 
-t.test('malformed calls are answered with an error', async (t) => {
+t.test('malformed calls settle without disrupting the servent', async (t) => {
   const { nodes } = await pair()
   const work = new Dispatcher(nodes.telepathine(0))
   for (const servent of nodes.servents) servent.on('error', (error) => t.fail(error.message))
@@ -238,7 +238,7 @@ t.test('malformed calls are answered with an error', async (t) => {
   t.strictSame(heard, ['x'])
 })
 
-t.test('an invalid id, or an id without a service, is not a servent', async (t) => {
+t.test("doesn't treat a peer as a servent if its ID is invalid or it lacks the servent service", async (t) => {
   const { nodes } = await pair()
   const stranger = nodes.sim.add()
   await nodes.sim.run(1_000)

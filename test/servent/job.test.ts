@@ -15,7 +15,7 @@ async function toEnd<A extends readonly unknown[]>(job: Job<A>): Promise<unknown
   return events
 }
 
-t.test('a node that does not listen runs its jobs alone, asynchronously', async (t) => {
+t.test("a node that isn't listening runs its jobs locally and asynchronously", async (t) => {
   const worker = new Servent().createWorker('double', (n: number, callback: WorkerCallback<number>) => {
     callback(null, n * 2)
     callback(null, n * 3)
@@ -30,7 +30,7 @@ t.test('a node that does not listen runs its jobs alone, asynchronously', async 
   t.strictSame(job.missing, [])
 })
 
-t.test('a local job converts errors, and works without a function', async (t) => {
+t.test('a local job emits failures as Error objects, and ends if the worker has no function', async (t) => {
   const servent = new Servent()
   const words = servent.createWorker('word', (word: string, callback: WorkerCallback) => callback(word))
   t.match(await toEnd(words.distribute().run('x')), [{ name: 'Error', message: 'x' }, 'end'])
@@ -41,7 +41,7 @@ t.test('a local job converts errors, and works without a function', async (t) =>
   t.strictSame(await toEnd(servent.createWorker('none').distribute().run()), ['end'])
 })
 
-t.test('a local job ends at its time limit, and ignores later answers', async (t) => {
+t.test('a local job ends at its timeout and ignores late responses', async (t) => {
   let late: WorkerCallback = () => undefined
   const worker = new Servent().createWorker('slow', (callback: WorkerCallback) => {
     late = callback
@@ -53,7 +53,7 @@ t.test('a local job ends at its time limit, and ignores later answers', async (t
   t.match(job.missing, [{ reason: 'ERR_TIMEOUT' }])
 })
 
-t.test('a job runs once, and its time limit is set before', async (t) => {
+t.test('a job can run only once, and setTTL() must be called before run()', async (t) => {
   const job = new Servent().createWorker('none').distribute()
   for (const ms of [-1, Number.NaN, '5', undefined]) t.throws(() => job.setTTL(ms as number), { code: 'ERR_OPTION' })
   t.equal(job.setTTL(0), job)
@@ -64,7 +64,7 @@ t.test('a job runs once, and its time limit is set before', async (t) => {
   t.strictSame(await ended, ['start', 'end'])
 })
 
-t.test('an exception in a listener becomes a process warning if error has no listener', async (t) => {
+t.test('an exception in a listener becomes a process warning if there is no error listener', async (t) => {
   const warned = once(process, 'warning')
   const job = new Servent().createWorker('none').distribute()
   job.on('start', () => {
@@ -76,7 +76,7 @@ t.test('an exception in a listener becomes a process warning if error has no lis
   t.match(await warned, [{ message: 'in a listener of start' }])
 })
 
-t.test('a function without a callback answers with its result', async (t) => {
+t.test('a function without a callback parameter responds with its return value', async (t) => {
   const servent = new Servent()
   const double = servent.createWorker('async', async (n: number) => 2 * n)
   t.strictSame(await toEnd(double.distribute().run(4)), [8, 'end'])
@@ -102,7 +102,7 @@ t.test('a function without a callback answers with its result', async (t) => {
   )
 })
 
-t.test('a function that can call back is waited for, whatever it returns', async (t) => {
+t.test('waits for the callback if the function can receive one, regardless of its return value', async (t) => {
   const servent = new Servent()
   const later = (callback: unknown): unknown => setImmediate(callback as WorkerCallback, null, 'called back')
   const works = [
@@ -118,7 +118,7 @@ t.test('a function that can call back is waited for, whatever it returns', async
   t.match(warnings, [/the worker "w0" returned a value, but its job is waiting for the callback/])
 })
 
-t.test('a local job copies its parameters and data, but leaves instances as they are', async (t) => {
+t.test('a local job copies its parameters and responses, but passes class instances as is', async (t) => {
   const answer = { id: 0, isURL: false }
   const worker = new Servent().createWorker('echo', ({ id }: { id: number }, url: URL, callback: WorkerCallback) => {
     callback(null, Object.assign(answer, { id, isURL: url instanceof URL }))
@@ -131,7 +131,7 @@ t.test('a local job copies its parameters and data, but leaves instances as they
   )
 })
 
-t.test('a local job ends at a time limit beyond that of a timer', async (t) => {
+t.test('a local job supports a timeout longer than the maximum setTimeout delay', async (t) => {
   const job = new Servent()
     .createWorker('never', (_: WorkerCallback) => undefined)
     .distribute()

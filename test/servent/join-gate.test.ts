@@ -24,7 +24,7 @@ async function pair(t: Test): Promise<number> {
 
 for (const isListening of [false, true]) {
   const who = isListening ? 'a listening servent' : 'a new servent'
-  t.test(`jobs of ${who} right after connect run at all nodes, with the parameters as they were`, async (t) => {
+  t.test(`jobs that ${who} starts right after connect() run on all nodes with their original parameters`, async (t) => {
     const [port, newcomer] = [await pair(t), servent(t)]
     const worker = newcomer.createWorker('echo', echo)
     if (isListening) await once(newcomer.listen(), 'listening')
@@ -49,7 +49,7 @@ for (const isListening of [false, true]) {
   })
 }
 
-t.test('an address that never answered is missing, and the wait for it counts against the time limit', async (t) => {
+t.test("lists an unresponsive address as missing, and counts the wait toward the job's timeout", async (t) => {
   const nodes = await Nodes.of(1)
   const worker = nodes.servent(0).connect(1, '10.9.9.9').createWorker('echo', echo)
   const missing = [{ peer: '10.9.9.9:1', reason: 'ERR_TIMEOUT' }]
@@ -63,7 +63,7 @@ t.test('an address that never answered is missing, and the wait for it counts ag
   t.strictSame(later.missing, missing)
 })
 
-t.test('close right after connect leaves the servent closed', async (t) => {
+t.test('close() right after connect() leaves the servent closed', async (t) => {
   const [port, newcomer] = [await pair(t), servent(t)]
   const job = newcomer.connect(port).createWorker('echo', echo).distribute().run({ id: 1 })
   await Promise.all([newcomer.close(), once(job, 'end')])

@@ -19,7 +19,7 @@ function reportedBy(servent: Servent): unknown[] {
 /** Large enough that two such events can't share a batch. */
 const large = Buffer.alloc(600_000)
 
-t.test('close delivers the events that were emitted before, also if listen follows at once', async (t) => {
+t.test('close() delivers earlier events, even if listen() is called immediately afterwards', async (t) => {
   const nodes = await Nodes.of(2)
   const sender = nodes.servent(0)
   const [heard, reported] = [heardBy(nodes.servent(1)), reportedBy(sender)]
@@ -32,7 +32,7 @@ t.test('close delivers the events that were emitted before, also if listen follo
   t.strictSame(nodes.counts(), [1, 1])
 })
 
-t.test('a peer that stops right after a burst delivers the events of its servent', async (t) => {
+t.test("a peer that stops right after a burst still delivers its servent's events", async (t) => {
   const nodes = await Nodes.of(2)
   const [heard, reported] = [heardBy(nodes.servent(1)), reportedBy(nodes.servent(0))]
   for (const n of [1, 2, 3]) nodes.servent(0).broadcast('n', n, large)
@@ -61,7 +61,7 @@ for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
       .catch(() => undefined)
   },
 })) {
-  t.test(`unconfirmed events are reported with their arguments when ${when}`, async (t) => {
+  t.test(`reports unacknowledged events with their arguments when ${when}`, async (t) => {
     const nodes = await Nodes.of(2)
     const reported = reportedBy(nodes.servent(0))
     for (const n of [1, 2, 3]) nodes.servent(0).broadcast('n', n, large)
@@ -71,7 +71,7 @@ for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
   })
 }
 
-t.test('a removed peer gets the events emitted before, and its successor is served', async (t) => {
+t.test("a removed peer receives earlier events, and a new servent at its address isn't ignored", async (t) => {
   const nodes = await Nodes.of(2)
   const [first, second] = nodes.servents as [Servent, Servent]
   const [heardByFirst, heardBySecond] = [heardBy(first), heardBy(second)]
@@ -89,13 +89,13 @@ t.test('a removed peer gets the events emitted before, and its successor is serv
   t.strictSame(heardByFirst, [2])
 })
 
-t.test('a servent that connects to its own address is not its own peer', async (t) => {
+t.test("a servent that connects to its own address doesn't become its own peer", async (t) => {
   const nodes = await Nodes.of(2)
   t.equal(nodes.servent(0).addPeer(nodes.name(0)), false)
   t.strictSame(nodes.counts(), [1, 1])
 })
 
-t.test('changes to an answer after it is given are not sent', async (t) => {
+t.test('mutating a response after sending it has no effect', async (t) => {
   const nodes = await Nodes.of(2)
   const reused = { n: 0 }
   const worker = nodes.workers<[number]>('echo', () => (n: number, callback: WorkerCallback) => {
@@ -113,7 +113,7 @@ t.test('changes to an answer after it is given are not sent', async (t) => {
   t.strictSame(results, [{ value: { n: 2 } }])
 })
 
-t.test('a servent that stood still holds its events, jobs and invocations back, with their values', async (t) => {
+t.test('after a stall, holds events, jobs and invocations unchanged until it has reconnected', async (t) => {
   const nodes = await Nodes.of(2)
   const [sender, receiver] = [nodes.servent(0), nodes.servent(1)]
   const seen: [what: string, value: unknown][] = []
@@ -140,7 +140,7 @@ t.test('a servent that stood still holds its events, jobs and invocations back, 
   )
 })
 
-t.test('a job reaches the other nodes although its servent closes right after a stall', async (t) => {
+t.test('a job reaches the other nodes even if its servent closes right after a stall', async (t) => {
   const nodes = await Nodes.of(2)
   const ran = new Set<number>()
   const worker = nodes.workers('job', (index) => () => void ran.add(index))

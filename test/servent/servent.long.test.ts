@@ -33,7 +33,7 @@ async function start(port: number, others: ReadonlyMap<number, Program>, folder 
 
 const seed = Number(process.env['SEED'] ?? 1)
 void t.test(
-  `each event and job arrives or is reported, while nodes stop, die and stand still (seed ${seed})`,
+  `every event and job arrives or is reported while nodes stop, crash and stall (seed ${seed})`,
   async (t) => {
     const random = seededRandom(seed)
     const firstPort = await freePorts(3)
@@ -104,7 +104,7 @@ void t.test(
   },
 )
 
-void t.test('a servent exchanges events with each release, and delivers its last ones at close', async (t) => {
+void t.test('exchanges events with earlier releases, and delivers its last events on close()', async (t) => {
   for (const { version, commit } of besideReleases) {
     const port = await freePorts(2)
     const old = await start(port, new Map(), await releasedPackage(commit))

@@ -12,7 +12,7 @@ import { long } from '../fixtures/long.js'
 const echo = (value: unknown, callback: WorkerCallback): void => callback(null, value)
 const never = (): void => undefined
 
-t.test('a single connection to any node connects a node to all', async (t) => {
+t.test('connecting to any one node connects a node to all of them', async (t) => {
   const nodes = await Nodes.of(5)
   t.strictSame(nodes.counts(), [4, 4, 4, 4, 4])
   const [first, second] = nodes.servents as [Servent, Servent]
@@ -21,7 +21,7 @@ t.test('a single connection to any node connects a node to all', async (t) => {
   t.match(first.id, /^[0-9A-F]{24}$/)
 })
 
-t.test('a job in a peer listener reaches that peer', async (t) => {
+t.test('a job started in a peer event listener reaches the new peer', async (t) => {
   const sim = new Simulation({ peers: 6, seed: 1, latencyMs: [0.5, 30] })
   const outcomes: unknown[] = []
   for (const peer of sim.peers) {
@@ -72,7 +72,7 @@ t.test('events from a peer that is never discovered are dropped', async (t) => {
   await refused
 })
 
-t.test('a job runs at all nodes including this one, and emits data for each, then end', async (t) => {
+t.test('a job runs on every node including the local one, and emits data for each and then end', async (t) => {
   const nodes = await Nodes.of(3)
   const worker = nodes.workers<[max: number]>('random', () => (max, callback) => {
     callback(null, Math.floor(Math.random() * max))
@@ -82,7 +82,7 @@ t.test('a job runs at all nodes including this one, and emits data for each, the
   for (const value of data as number[]) t.ok(Number.isInteger(value) && value >= 0 && value < 1_000, String(value))
 })
 
-t.test('a job ends at its time limit with the data received, and ignores later answers', async (t) => {
+t.test('a job ends at its timeout with the data received so far, and ignores late responses', async (t) => {
   const nodes = await Nodes.of(3)
   let late: WorkerCallback = never
   let calls = 0
@@ -107,7 +107,7 @@ t.test('a job ends at its time limit with the data received, and ignores later a
   t.equal(calls, 3)
 })
 
-t.test('a late answer of the local node is ignored, too', async (t) => {
+t.test('ignores a late response from the local node', async (t) => {
   const nodes = await Nodes.of(2)
   let late: WorkerCallback = never
   const worker = nodes.workers<[]>('slow', (index) => (callback) => {
@@ -124,23 +124,26 @@ t.test('a late answer of the local node is ignored, too', async (t) => {
 })
 
 for (const silent of [false, true]) {
-  t.test(`without a time limit, a job ends when the missing node ${silent ? 'falls silent' : 'dies'}`, async (t) => {
-    const nodes = await Nodes.of(3)
-    const worker = nodes.workers<[]>('slow', (index) => (callback) => index === 2 || callback(null, index))
-    const job = worker.distribute()
-    const followed = nodes.follow(job)
-    job.run()
-    await nodes.sim.run(1_000)
-    t.strictSame(followed.events, ['start', 'data', 'data'])
-    nodes.sim.crash(2, { silent })
-    await nodes.sim.run(10_000)
-    t.strictSame(followed.events, ['start', 'data', 'data', 'end'])
-    t.strictSame(job.missing, [{ peer: nodes.name(2), reason: 'ERR_PEER_LOST' }])
-    t.strictSame(nodes.counts().slice(0, 2), [1, 1])
-  })
+  t.test(
+    `without a timeout, a job ends when the remaining node ${silent ? 'becomes unresponsive' : 'dies'}`,
+    async (t) => {
+      const nodes = await Nodes.of(3)
+      const worker = nodes.workers<[]>('slow', (index) => (callback) => index === 2 || callback(null, index))
+      const job = worker.distribute()
+      const followed = nodes.follow(job)
+      job.run()
+      await nodes.sim.run(1_000)
+      t.strictSame(followed.events, ['start', 'data', 'data'])
+      nodes.sim.crash(2, { silent })
+      await nodes.sim.run(10_000)
+      t.strictSame(followed.events, ['start', 'data', 'data', 'end'])
+      t.strictSame(job.missing, [{ peer: nodes.name(2), reason: 'ERR_PEER_LOST' }])
+      t.strictSame(nodes.counts().slice(0, 2), [1, 1])
+    },
+  )
 }
 
-t.test('an error from a worker is emitted by the job with its properties, and counts as an answer', async (t) => {
+t.test("a job emits a worker's error with its properties, and treats it as that node's response", async (t) => {
   const nodes = await Nodes.of(3)
   const worker = nodes.workers<[]>('fails', (index) => (callback) => {
     if (index === 1) callback(Object.assign(new RangeError('x'), { code: 'E_MINE', data: { n: 1 } }))
@@ -157,7 +160,7 @@ t.test('an error from a worker is emitted by the job with its properties, and co
   t.match(y, { message: 'y', peer: nodes.name(2) })
 })
 
-t.test('an error of a worker with a code of the call protocol is still an answer', async (t) => {
+t.test("treats a worker's error as a response even if it has a Telepathine error code", async (t) => {
   const nodes = await Nodes.of(2)
   const worker = nodes.workers<[code: ErrorCode]>('fails', () => (code, callback) => {
     callback(new TelepathineError(code, 'from elsewhere'))
@@ -169,7 +172,7 @@ t.test('an error of a worker with a code of the call protocol is still an answer
   }
 })
 
-t.test('falsy values are data', async (t) => {
+t.test('emits falsy responses as data', async (t) => {
   const nodes = await Nodes.of(2)
   const values = [0, '', null, false, undefined, Number.NaN]
   const worker = nodes.workers<[at: number]>('false', () => (at, callback) => callback(null, values[at]))
@@ -180,7 +183,7 @@ t.test('falsy values are data', async (t) => {
   }
 })
 
-t.test('nodes without the worker or its function do not delay the end', async (t) => {
+t.test("nodes without the worker or its function don't delay the end of a job", async (t) => {
   const nodes = await Nodes.of(4)
   nodes.servent(0).createWorker('some', echo)
   nodes.servent(1).createWorker('some', echo)
@@ -191,13 +194,13 @@ t.test('nodes without the worker or its function do not delay the end', async (t
   t.ok(endMs < 20, String(endMs))
 })
 
-t.test('a job without any worker ends', async (t) => {
+t.test('a job ends even if no node has a function for its worker', async (t) => {
   const nodes = await Nodes.of(2)
   const { events } = await nodes.run(nodes.servent(0).createWorker('none'), 100)
   t.strictSame(events, ['start', 'end'])
 })
 
-t.test('a worker receives the parameters and a callback, with itself as this, at every node', async (t) => {
+t.test('on every node, the function gets the parameters, a callback and its worker as this', async (t) => {
   const nodes = await Nodes.of(2)
   const got: unknown[] = []
   const worker = nodes.workers<unknown[]>(
@@ -217,7 +220,7 @@ t.test('a worker receives the parameters and a callback, with itself as this, at
   ])
 })
 
-t.test('concurrent jobs of a worker have their own ids and results', async (t) => {
+t.test('concurrent jobs on the same worker have their own IDs and results', async (t) => {
   const nodes = await Nodes.of(3)
   const worker = nodes.workers<[n: number]>('echo', (index) => (n, callback) => {
     nodes.telepathine(index).after(((n * 7 + index * 5) % 11) * 10, () => callback(null, n))
@@ -234,7 +237,7 @@ t.test('concurrent jobs of a worker have their own ids and results', async (t) =
   for (const job of jobs) t.match(String(job), /^\[Job: [0-9A-F]{24}\]$/)
 })
 
-t.test('only the first answer of a node counts', async (t) => {
+t.test('uses only the first response from each node', async (t) => {
   const nodes = await Nodes.of(2)
   const worker = nodes.workers<[]>('twice', (index) => (callback) => {
     callback(null, index)
@@ -246,7 +249,7 @@ t.test('only the first answer of a node counts', async (t) => {
   t.strictSame(data.sort(), [0, 1])
 })
 
-t.test('an exception in a worker is emitted by the job alone', async (t) => {
+t.test('an exception in a worker is emitted by the job, not by the servent', async (t) => {
   const nodes = await Nodes.of(3)
   for (const servent of nodes.servents) servent.on('error', (error) => t.fail(error.message))
   const worker = nodes.workers<[]>('throws', (index) => {
@@ -263,7 +266,7 @@ t.test('an exception in a worker is emitted by the job alone', async (t) => {
   }
 })
 
-t.test('an exception after the answer is emitted by the servent of the worker', async (t) => {
+t.test("an exception thrown after responding is emitted by the worker's servent", async (t) => {
   const nodes = await Nodes.of(2)
   const errors: string[] = []
   nodes.servent(1).on('error', ({ message }) => errors.push(message))
@@ -276,7 +279,7 @@ t.test('an exception after the answer is emitted by the servent of the worker', 
   t.strictSame(errors, ['too late'])
 })
 
-t.test('a job without a listener for error ends normally', async (t) => {
+t.test('a job without an error listener ends normally', async (t) => {
   const nodes = await Nodes.of(2)
   const worker = nodes.workers<[]>('fails', () => (callback) => callback(new Error('nobody listens')))
   let ends = 0
@@ -303,7 +306,7 @@ t.test('an exception in a listener is emitted by the servent, and does not stop 
   t.strictSame(errors, ['in a listener', 'in a listener'])
 })
 
-t.test('a job whose parameters cannot be sent emits an error and ends', async (t) => {
+t.test("a job whose parameters can't be serialized emits an error and ends", async (t) => {
   const nodes = await Nodes.of(2)
   const worker = nodes.workers<[unknown]>('echo', () => echo)
   const { events, errors } = await nodes.run(worker, 100, () => 1)
@@ -313,7 +316,7 @@ t.test('a job whose parameters cannot be sent emits an error and ends', async (t
   t.strictSame(data, ['well', 'well'])
 })
 
-t.test('a job emits an error for a result that cannot be sent', async (t) => {
+t.test("a job emits an error for a result that can't be serialized", async (t) => {
   const nodes = await Nodes.of(2)
   const worker = nodes.workers<[]>('symbol', (index) => (callback) => callback(null, index === 0 ? 0 : Symbol('s')))
   const { events, errors } = await nodes.run(worker, 100)
@@ -321,7 +324,7 @@ t.test('a job emits an error for a result that cannot be sent', async (t) => {
   t.match(errors[0], { code: 'ERR_VALUE' })
 })
 
-t.test('close ends the jobs of the servent, and lets those of others end', async (t) => {
+t.test("close() ends the servent's own jobs, and stops other servents' jobs from waiting for it", async (t) => {
   const nodes = await Nodes.of(3)
   const worker = nodes.workers<[]>('slow', (index) => (callback) => index === 0 && callback(null, index))
   const own = worker.distribute()
@@ -343,7 +346,7 @@ t.test('close ends the jobs of the servent, and lets those of others end', async
   t.strictSame(otherEvents, ['start', 'data', 'end'])
 })
 
-t.test('a closed servent can listen again, with its workers and methods', async (t) => {
+t.test('a closed servent can listen again, and keeps its workers and listeners', async (t) => {
   const nodes = await Nodes.of(2)
   const heard: unknown[] = []
   nodes.servent(0).on('hello', ({ id }, what) => heard.push([id, what]))
@@ -364,7 +367,7 @@ t.test('a closed servent can listen again, with its workers and methods', async 
   t.strictSame(heard, [[nodes.servent(1).id, 1]])
 })
 
-t.test('a broadcast returns the number of peers, and each receives it once, with its sender', async (t) => {
+t.test('broadcast() returns the number of peers, and each receives the event once with its sender', async (t) => {
   const nodes = await Nodes.of(4)
   const heard: unknown[] = []
   for (const [index, servent] of nodes.servents.entries()) {
@@ -380,7 +383,7 @@ t.test('a broadcast returns the number of peers, and each receives it once, with
   t.equal(new Servent().broadcast('e'), 0)
 })
 
-t.test('an event emitted on a peer reaches that peer alone, which can answer', async (t) => {
+t.test('peer.emit() reaches only that peer, which can respond', async (t) => {
   const nodes = await Nodes.of(3)
   const heard: unknown[] = []
   for (const [index, servent] of nodes.servents.entries()) {
@@ -409,7 +412,7 @@ t.test('events of any size arrive in order', async (t) => {
   )
 })
 
-t.test('changes to an argument after emit are not sent', async (t) => {
+t.test('mutating an argument after emitting it has no effect', async (t) => {
   const nodes = await Nodes.of(2)
   const heard: unknown[] = []
   nodes.servent(1).on('e', (_, value) => heard.push(value))
@@ -419,7 +422,7 @@ t.test('changes to an argument after emit are not sent', async (t) => {
   t.strictSame(heard, [{ n: 1 }, { n: 2 }, { n: 3 }])
 })
 
-t.test('reserved event names and values that cannot be sent are refused', async (t) => {
+t.test("rejects reserved event names and values that can't be sent", async (t) => {
   const nodes = await Nodes.of(2)
   const [peer] = Object.values(nodes.servent(0).peers) as [Peer]
   for (const event of ['error', 'listening', 'peer', 'close', '', 7, Symbol('s')]) {
@@ -437,7 +440,7 @@ t.test('reserved event names and values that cannot be sent are refused', async 
   }
 })
 
-t.test('timers that a worker starts outlive its job', async (t) => {
+t.test('a timer started by a worker outlives its job and can start another', async (t) => {
   const nodes = await Nodes.of(2)
   const echoes = nodes.workers<[]>('echo', (index) => (callback) => callback(null, index))
   const later = echoes.distribute()
@@ -452,7 +455,7 @@ t.test('timers that a worker starts outlive its job', async (t) => {
   t.strictSame(data.sort(), [0, 1])
 })
 
-t.test('a dead peer emits end, and returns under another id', async (t) => {
+t.test('a dead peer emits end, and has a new ID when it returns', async (t) => {
   const nodes = await Nodes.of(2)
   const told: string[] = []
   const [peer] = Object.values(nodes.servent(0).peers) as [Peer]
@@ -468,7 +471,7 @@ t.test('a dead peer emits end, and returns under another id', async (t) => {
   t.strictSame(told, [`end ${peer.id}`, `peer ${again.id}`])
 })
 
-t.test('peers find each other again after a partition', async (t) => {
+t.test('peers rediscover each other after a partition', async (t) => {
   const nodes = await Nodes.of(4)
   const worker = nodes.workers<[]>('echo', (index) => (callback) => callback(null, index))
   nodes.sim.partition([0, 1], [2, 3])
@@ -481,7 +484,7 @@ t.test('peers find each other again after a partition', async (t) => {
   t.strictSame((await nodes.run(worker, 1_000)).data.sort(), [0, 1, 2, 3])
 })
 
-long('every job ends once with at most one answer per node, through crashes and partitions', async (t) => {
+long('every job ends once with at most one response per node, despite crashes and partitions', async (t) => {
   for (let seed = 1; seed <= 3; seed++) {
     const nodes = await Nodes.of(6, { seed, loss: 0.05, latencyMs: [0.2, 20] })
     const worker = nodes.workers<[n: number]>('slow', (index) => (n, callback) => {
@@ -509,7 +512,7 @@ long('every job ends once with at most one answer per node, through crashes and 
   }
 })
 
-t.test('a removed peer is ignored until it is connected again', async (t) => {
+t.test('a removed peer is ignored until it is reconnected', async (t) => {
   const nodes = await Nodes.of(3)
   const heard: unknown[] = []
   for (const [index, servent] of nodes.servents.entries()) servent.on('e', (peer) => heard.push([index, peer.name]))
@@ -540,7 +543,7 @@ t.test('a removed peer is ignored until it is connected again', async (t) => {
   t.strictSame(nodes.counts(), [1, 2, 2])
 })
 
-t.test('a worker name is unique per servent, except without a function', async (t) => {
+t.test('createWorker() rejects a duplicate name unless no function is passed', async (t) => {
   const servent = new Servent()
   servent.createWorker('a', echo)
   t.throws(() => servent.createWorker('a', echo), { code: 'ERR_BUSY' })
@@ -549,7 +552,7 @@ t.test('a worker name is unique per servent, except without a function', async (
   t.throws(() => servent.createWorker('b', 'work' as never), { code: 'ERR_OPTION' })
 })
 
-t.test('options are either those of a peer or an existing peer', async (t) => {
+t.test('rejects invalid options and addresses, and peer options combined with an existing peer', async (t) => {
   const nodes = await Nodes.of(1)
   const peer = nodes.telepathine(0)
   t.throws(() => new Servent({ clutser: 'x' } as never), { code: 'ERR_OPTION' })
@@ -562,7 +565,7 @@ t.test('options are either those of a peer or an existing peer', async (t) => {
   t.throws(() => nodes.servent(0).listen(), { code: 'ERR_BUSY' })
 })
 
-t.test('listen takes a string of digits, also for the port of a given peer', async (t) => {
+t.test('listen() accepts the port as a numeric string, even with an existing peer', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   t.throws(() => new Servent({ peer }).listen('1'), { code: 'ERR_PORT', message: /match the peer/ })

@@ -23,7 +23,7 @@ const runs: readonly (readonly [Scenario, readonly number[]])[] = [
 for (const { version, commit } of besideReleases) {
   for (const [scenario, seeds] of runs) {
     for (const seed of seeds) {
-      t.test(`${scenario.name} with seed ${seed} succeeds beside peers of ${version}`, async (t) => {
+      t.test(`${scenario.name} with seed ${seed} passes in a mixed cluster with ${version}`, async (t) => {
         const settings = { ...defaultSettings, seed, beside: await releasedPackage(commit) }
         const outcome = await scenario.run(settings, () => {})
         t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(scenario, settings, 'npm run simulate --'))
@@ -33,7 +33,7 @@ for (const { version, commit } of besideReleases) {
   }
 }
 
-t.test('the simulator of the latest release runs beside peers of these sources', async (t) => {
+t.test("the latest release's simulator passes in a mixed cluster with the current code", async (t) => {
   const command = join(await releasedPackage(besideReleases.at(-1)!.commit), 'dist/lib/cli/main.js')
   const args = ['simulate', 'chaos', '--seed', '5', '--json', '--beside', await presentPackage(t)]
   const { stdout } = await promisify(execFile)(process.execPath, [command, ...args])
@@ -41,7 +41,7 @@ t.test('the simulator of the latest release runs beside peers of these sources',
   t.strictSame({ converged, violations }, { converged: true, violations: [] })
 })
 
-t.test('each start of a peer selects one of two releases at random', (t) => {
+t.test('a peer picks one of two releases at random each time it starts', (t) => {
   const other: Release = { ...present }
   const releaseOf = mixedReleases(1, other)
   const drawn = Array.from({ length: 100 }, (_, i) => releaseOf(i % 10, Math.floor(i / 10)))

@@ -36,7 +36,7 @@ function result({ stdout }: Printed): Record<string, unknown> {
   return JSON.parse(stdout) as Record<string, unknown>
 }
 
-t.test('converge prints one object, which depends on the seed alone except for the wall time', async (t) => {
+t.test('converge prints one JSON object, which is deterministic except for the wall time', async (t) => {
   const settings = { peers: 30, loss: 0.01, times: 5, seed: 7 }
   const first = await simulate('converge', settings)
   t.ok(first.isWell)
@@ -52,7 +52,7 @@ t.test('converge prints one object, which depends on the seed alone except for t
   t.ok(Number(rest['p50Ms']) <= Number(rest['p99Ms']) && Number(rest['p99Ms']) <= Number(rest['maxMs']))
 })
 
-t.test('every scenario succeeds and reports its figures', async (t) => {
+t.test('every scenario passes and reports its metrics', async (t) => {
   const runs: Readonly<Record<string, readonly [Partial<Settings>, readonly string[]]>> = {
     converge: [{ peers: 5, times: 2 }, ['p99Ms', 'maxMs']],
     idle: [{ peers: 10, seconds: 5 }, ['bytesPerPeerPerSecond', 'messagesPerPeerPerSecond']],
@@ -86,7 +86,7 @@ t.test('every scenario succeeds and reports its figures', async (t) => {
   }
 })
 
-t.test('several seeds give one object with a summary of each run', async (t) => {
+t.test('running several seeds prints one JSON object with a summary of each run', async (t) => {
   const printed = await simulate('chaos', { peers: 3, steps: 10, seed: 40 }, { count: 3 })
   const { wallMs, runs, ...rest } = result(printed)
   t.type(wallMs, 'number')
@@ -96,7 +96,7 @@ t.test('several seeds give one object with a summary of each run', async (t) => 
   t.equal((runs as { trace: string }[])[1]?.trace, alone['trace'])
 })
 
-t.test('text output has one line for each of several seeds', async (t) => {
+t.test('text output has one line per seed', async (t) => {
   const { stdout } = await simulate('dispatch', { peers: 3, steps: 10 }, { count: 2, json: false })
   t.match(
     stdout,
@@ -104,7 +104,7 @@ t.test('text output has one line for each of several seeds', async (t) => {
   )
 })
 
-t.test('gray prints its faults as a table or as an array, also for each of several seeds', async (t) => {
+t.test('gray prints its faults as a table or a JSON array, for one or several seeds', async (t) => {
   const settings = { peers: 2, seconds: 1 }
   const faults = [{ fault: 'deaf', droppedMs: null, keyed: { calls: 5 } }, { fault: 'mute' }]
   t.has(result(await simulate('gray', settings)), { faults })
@@ -115,7 +115,7 @@ t.test('gray prints its faults as a table or as an array, also for each of sever
   }
 })
 
-t.test('text output has figures and a chart, and an SVG file is optional', async (t) => {
+t.test('prints metrics and a text chart, and writes an SVG chart on request', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'simulate-'))
   t.teardown(() => rm(folder, { recursive: true }))
   const svg = join(folder, 'curve.svg')
@@ -126,7 +126,7 @@ t.test('text output has figures and a chart, and an SVG file is optional', async
   t.match(await readFile(svg, 'utf8'), /^<svg [^]*>simulate converge --seed 1 --peers 10 [^]*<polyline [^]*<\/svg>\n$/)
 })
 
-t.test('a failed run prints the command that repeats it', async (t) => {
+t.test('a failed run prints the command to reproduce it', async (t) => {
   // With a minute of latency and 100% packet loss, the peers never connect.
   const printed = await simulate('converge', { peers: 3, loss: 1, times: 1, latencyMs: [60_000, 60_000] })
   t.notOk(printed.isWell)
@@ -140,7 +140,7 @@ t.test('the heap estimate grows with the square of the number of peers', async (
   t.ok(heapBytes('converge', 10_000) > 20e9)
 })
 
-t.test('the heap estimate exceeds the default heap of Node.js if 1,000 peers all write keys', async (t) => {
+t.test('the heap estimate exceeds the default Node.js heap if 1,000 peers all write keys', async (t) => {
   for (const scenario of ['join', 'churn', 'partition', 'overload'])
     t.ok(heapBytes(scenario, 1_000) > 2 ** 33, scenario)
 })

@@ -9,7 +9,7 @@ import { Telepathine } from '../../lib/index.js'
 import { long } from '../fixtures/long.js'
 import { transpiled } from '../fixtures/script.js'
 
-t.test('the first run starts real peers, which exchange keys and events', async (t) => {
+t.test('the first run() starts real peers, which exchange keys and events', async (t) => {
   const sim = new Simulation({ peers: 5, seed: 1 })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   t.ok(a instanceof Telepathine)
@@ -58,7 +58,7 @@ long('timers, expiry and promises follow virtual time', async (t) => {
   t.strictSame(sim.violations, [])
 })
 
-t.test('the others detect a crashed peer, which returns under its name without keys', async (t) => {
+t.test('a crashed peer is detected, and restarts with the same name but no keys', async (t) => {
   const sim = new Simulation({ peers: 4, seed: 3 })
   await sim.run(2_000)
   const [a, , c] = sim.peers as [Telepathine, Telepathine, Telepathine]
@@ -115,7 +115,7 @@ t.test('peers can be added and paused, and their clocks skewed', async (t) => {
   t.strictSame(sim.violations, [])
 })
 
-t.test('a stopped peer has left, keeps no resources, and can start again', async (t) => {
+t.test('a stopped peer leaves the cluster, leaks no resources, and can restart', async (t) => {
   const sim = new Simulation({ peers: 3, seed: 6 })
   await sim.run(2_000)
   const reasons: unknown[] = []
@@ -130,7 +130,7 @@ t.test('a stopped peer has left, keeps no resources, and can start again', async
   t.strictSame(sim.violations, [])
 })
 
-t.test('peers that believe agree on one value', async (t) => {
+t.test('peers that use believe() converge on one value', async (t) => {
   const sim = new Simulation({ peers: 5, seed: 7, loss: 0.1 })
   for (const peer of sim.peers) peer.believe('x')
   await sim.run(2_000)
@@ -168,7 +168,7 @@ t.test('a value that was never set is a violation', async (t) => {
   t.strictSame(sim.violations[0]?.peers, [b.name, a.name])
 })
 
-t.test('a version that falls is a violation even without a notice', async (t) => {
+t.test('a decreasing version is a violation even without a notification', async (t) => {
   const sim = new Simulation({ peers: 3, seed: 10 })
   await sim.run(3_000)
   const [a, b] = sim.peers as [Telepathine, Telepathine]
@@ -184,7 +184,7 @@ t.test('a version that falls is a violation even without a notice', async (t) =>
   t.strictSame(sim.violations[0]?.peers, [a.name, b.name])
 })
 
-t.test('run refuses to overlap, and the simulation refuses invalid arguments', async (t) => {
+t.test('rejects overlapping run() calls and invalid arguments', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const running = sim.run(10)
   await t.rejects(sim.run(10), { message: /already running/ })
@@ -194,7 +194,7 @@ t.test('run refuses to overlap, and the simulation refuses invalid arguments', a
   t.throws(() => sim.crash(7), { message: 'index must be an integer from 0 to 1, got 7' })
 })
 
-long('the same seed gives the same run, also in another process', async (t) => {
+long('the same seed produces the same run, even in another process', async (t) => {
   const script = join(import.meta.dirname, 'fixtures', 'scripted-run.ts')
   const runElsewhere = async (seed: number): Promise<string> => {
     const { stdout } = await promisify(execFile)(process.execPath, [...transpiled, script, String(seed)])
@@ -256,7 +256,7 @@ t.test('a key that was set before a start expires without a violation', async (t
   t.strictSame(sim.violations, [])
 })
 
-t.test('the checks do not list all keys for each one that goes, and still find an undefined value', async (t) => {
+t.test('the checks do not list all keys on every expiry, and still handle an undefined value', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [observer, owner] = sim.peers as [Telepathine, Telepathine]
   owner.set('empty', undefined)
@@ -269,7 +269,7 @@ t.test('the checks do not list all keys for each one that goes, and still find a
   t.strictSame(sim.violations, [])
 })
 
-t.test('a peer with another cluster name is rejected by its seeds, and founds no cluster', async (t) => {
+t.test('a peer with a different cluster name is rejected, and does not found its own cluster', async (t) => {
   const options = { cluster: 'blue' }
   const sim = new Simulation({ peers: 2, options })
   await sim.run(2_000)
@@ -283,7 +283,7 @@ t.test('a peer with another cluster name is rejected by its seeds, and founds no
   t.ok(sim.peers[0]?.isComplete)
 })
 
-t.test('with persistShared, data survives a crash and a stop of all peers without touching the disk', async (t) => {
+t.test('persistShared data survives crashing or stopping all peers, without using the real disk', async (t) => {
   const persistShared = join(import.meta.dirname, 'never-created')
   const restartAll = async (sim: Simulation): Promise<unknown[]> => {
     for (const index of sim.peers.keys()) sim.crash(index)
@@ -307,7 +307,7 @@ t.test('with persistShared, data survives a crash and a stop of all peers withou
   t.notOk(existsSync(persistShared))
 })
 
-t.test('with persistShared, a stop or a crash at any point of the load causes no violation', async (t) => {
+t.test('stopping or crashing at any point while loading persistShared data causes no violation', async (t) => {
   const sim = new Simulation({ peers: 2, options: { persistShared: './data' } })
   for (let ms = 0; ms < 20; ms++) {
     sim.restart(0).map('flags').set('key', ms)

@@ -11,7 +11,7 @@ import { cluster, heard, type Member } from './fixtures/cluster.js'
 const circular: Record<string, unknown> = {}
 circular['self'] = circular
 
-t.test('the options with which other adapters separate applications do so here', async (t) => {
+t.test('separates applications by the key, streamName and channelPrefix options of other adapters', async (t) => {
   const peer = new Telepathine(0)
   const counts = (...all: SocketIOAdapterOptions[]): Promise<number[]> => {
     const namespaces = all.map((options) => new Server({ adapter: createAdapter(peer, options) }).of('/'))
@@ -24,13 +24,13 @@ t.test('the options with which other adapters separate applications do so here',
   t.match(warnings, [/option key must be a string/])
 })
 
-t.test('between two servers', async (t) => {
+t.test('with two servers', async (t) => {
   // A request waits up to one second for servers that haven't been discovered yet.
   stoppableTime(t)
   const members = await cluster(t, 2)
   const [a, b] = members as [Member, Member]
 
-  await t.test('all clients get the same arguments, also with an acknowledgement', async (t) => {
+  await t.test('all clients receive the same arguments, with or without an acknowledgment', async (t) => {
     const values = [Object.assign(new Error('sold out'), { status: 409 }), '\ud83e']
     const expected = [{ status: 409 }, '\ud83e']
     const calls = heard([a.client, b.client], 'news')
@@ -42,14 +42,14 @@ t.test('between two servers', async (t) => {
     t.strictSame(await a.server.local.timeout(5_000).emitWithAck('echo', values), [answer], 'local waits for no other')
   })
 
-  await t.test('allRooms returns the rooms of both', async (t) => {
+  await t.test('allRooms() returns the rooms on both servers', async (t) => {
     await a.socket.join(['red', 'blue'])
     await b.socket.join(['blue', 'green'])
     const rooms = await (a.server.of('/').adapter as TelepathineAdapter).allRooms()
     t.strictSame([...rooms].sort(), [a.socket.id, b.socket.id, 'red', 'blue', 'green'].sort())
   })
 
-  await t.test('fetchSockets leaves out the fields that cannot be sent, with a warning', async (t) => {
+  await t.test("fetchSockets() omits fields that can't be serialized, and warns", async (t) => {
     b.socket.data = { name: 'b', since: new Date(5), model: circular }
     b.socket.handshake.auth = JSON.parse(`${'{"a":'.repeat(200)}1${'}'.repeat(200)}`) as object
     const warnings = await warningsOf(async () => {
@@ -59,7 +59,7 @@ t.test('between two servers', async (t) => {
     t.match(warnings, [/omits socket.handshake.auth/, /omits socket.data.model.*circular/])
   })
 
-  await t.test('a request or response that cannot be sent is an error at once', async (t) => {
+  await t.test("a request fails immediately if it or its response can't be serialized", async (t) => {
     b.server.on('ask', (answer: (value: unknown) => void) => answer(circular))
     const warnings = await warningsOf(() => {
       return t.rejects(a.server.serverSideEmitWithAck('ask'), { code: 'ERR_VALUE', message: /response.*circular/ })
@@ -68,13 +68,13 @@ t.test('between two servers', async (t) => {
     await t.rejects(a.server.serverSideEmitWithAck('ask', circular), /circular/)
   })
 
-  await t.test('a timeout has the text of the official adapters', async (t) => {
+  await t.test('a timeout has the same error message as in the official adapters', async (t) => {
     const restore = t.capture(b.server.of('/').adapter as unknown as { onMessage(): void }, 'onMessage').restore
     await t.rejects(a.server.timeout(20).fetchSockets(), { message: /^timeout reached: missing 1 responses$/ })
     restore()
   })
 
-  await t.test('a script reaches both from its first moment', async (t) => {
+  await t.test('a short-lived script reaches both servers as soon as its peer starts', async (t) => {
     for (const { client } of members) client.on('ping me', (answer) => answer('here'))
     const calls = heard([a.client, b.client], 'from a script')
     for (const point of ['start', 'restart', 'ready', 'joined'] as const) {

@@ -51,7 +51,7 @@ async function setup(peers: number, options: SimulationOptions = {}): Promise<[S
 
 const upTo = (count: number, from = 0): number[] => Array.from({ length: count - from }, (_, i) => i + from)
 
-long('messages arrive once and in order, although connections end and event loops stall', async (t) => {
+long('messages arrive once and in order despite dropped connections and stalls', async (t) => {
   for (const seed of [1, 2, 3]) {
     const [sim, servers] = await setup(4, { seed, loss: 0.05 })
     const rounds = 600
@@ -79,7 +79,7 @@ long('messages arrive once and in order, although connections end and event loop
   }
 })
 
-t.test('a server is lost as soon as its peer is dead', async (t) => {
+t.test('reports a server as lost as soon as its peer is dead', async (t) => {
   const [sim, [a, b, c]] = await setup(3)
   sim.crash(1)
   await sim.run(100)
@@ -88,7 +88,7 @@ t.test('a server is lost as soon as its peer is dead', async (t) => {
   t.strictSame(b!.gone, [])
 })
 
-t.test('a new server and a restarted peer get nothing old', async (t) => {
+t.test("a new server and a restarted peer don't receive messages sent before they started", async (t) => {
   const [sim, [a, b]] = await setup(2)
   a!.publish(5)
   await sim.run(100)
@@ -106,7 +106,7 @@ t.test('a new server and a restarted peer get nothing old', async (t) => {
   t.strictSame(a!.hub.others(a!).sort(), ['again', 'new'])
 })
 
-t.test('after a long separation servers know each other again, without what is too old', async (t) => {
+t.test('servers rediscover each other after a long outage and resume delivering messages', async (t) => {
   // One peer forgets the other, which was only paused.
   const [sim, [a, b]] = await setup(2, { options: { forgetAfterMS: 20_000 } })
   sim.pause(1, 60_000)
@@ -121,7 +121,7 @@ t.test('after a long separation servers know each other again, without what is t
   t.strictSame(a!.received.get('s1'), [0])
 })
 
-t.test('responses go to one server, and closed servers get nothing', async (t) => {
+t.test('a response goes to only one server, and closed servers receive nothing', async (t) => {
   const [sim, [a, b, c]] = await setup(3)
   a!.hub.respond(a!, 's2', 'yes')
   c!.hub.close(c!)
@@ -144,7 +144,7 @@ t.test('responses go to one server, and closed servers get nothing', async (t) =
   )
 })
 
-t.test('peers without servers get no frames, and calls go on beside', async (t) => {
+t.test('peers without servers receive no frames, and calls are unaffected', async (t) => {
   const sim = new Simulation({ peers: 3 })
   const works = sim.peers.map((peer) => new Dispatcher(peer))
   works[2]!.serve('double', (value: number) => 2 * value)
@@ -167,7 +167,7 @@ t.test('peers without servers get no frames, and calls go on beside', async (t) 
   )
 })
 
-t.test('a peer that restarts without servers gets no frames', async (t) => {
+t.test('a peer that restarts without servers receives no frames', async (t) => {
   const [sim, [a]] = await setup(2)
   sim.crash(1)
   await sim.run(100)
@@ -179,7 +179,7 @@ t.test('a peer that restarts without servers gets no frames', async (t) => {
   t.equal(restarted.rejections, 0)
 })
 
-t.test('a frame that arrives while the peer stops is forgotten', async (t) => {
+t.test('discards a frame that arrives while the peer is shutting down', async (t) => {
   const [sim] = await setup(2)
   const [peer, other] = sim.peers
   const { incarnation: sender } = getPeerPort(other)
@@ -196,7 +196,7 @@ t.test('a frame that arrives while the peer stops is forgotten', async (t) => {
   t.equal(sent.messages, before, 'none goes to a peer that is unknown by now')
 })
 
-t.test('a closing server waits for a peer that stands still, but not for a dead one', async (t) => {
+t.test('a closing server waits for a stalled peer, but not for a dead one', async (t) => {
   const [sim, [sender, receiver]] = await setup(3, { seed: 1 })
   const seen: number[] = []
   const close = (): void =>
@@ -216,7 +216,7 @@ t.test('a closing server waits for a peer that stands still, but not for a dead 
   t.equal(warnings.length, 1)
 })
 
-t.test('a peer that emits and stops delivers, at whatever point of its join', async (t) => {
+t.test('a peer that emits and then stops delivers its messages, at any stage of joining', async (t) => {
   const [sim, [a, b]] = await setup(2)
   for (const point of ['start', 'ready', 'joined', 'closed'] as const) {
     const peer = sim.add()
@@ -234,7 +234,7 @@ t.test('a peer that emits and stops delivers, at whatever point of its join', as
   }
 })
 
-t.test('a message reaches a namespace that has just opened, but no peer of another Socket.IO cluster', async (t) => {
+t.test('a message reaches a newly opened namespace, but not peers in another Socket.IO cluster', async (t) => {
   const [sim, [a, b]] = await setup(2)
   const apart = sim.add()
   const stranger = new Listener(apart, 'stranger', 'b\0/new')
@@ -252,7 +252,7 @@ t.test('a message reaches a namespace that has just opened, but no peer of anoth
   t.ok(received.bytes - before < 1_000)
 })
 
-t.test('a message from the time of a join does not reach a peer that started later', async (t) => {
+t.test("a message sent while joining doesn't reach a peer that started later", async (t) => {
   const [sim] = await setup(1)
   sim.crash(0)
   const early = new Listener(sim.add(), 'early')
@@ -266,7 +266,7 @@ t.test('a message from the time of a join does not reach a peer that started lat
   t.strictSame(late.received.get('early'), [1])
 })
 
-t.test('a stop waits for a peer that stands still, and warns if its time runs out', async (t) => {
+t.test('stop() waits for a stalled peer, and warns if it times out', async (t) => {
   const [sim, [patient, hasty, receiver]] = await setup(3)
   sim.pause(2, 1_500)
   patient!.publish(10)
@@ -282,7 +282,7 @@ t.test('a stop waits for a peer that stands still, and warns if its time runs ou
   t.equal(warnings.length, 1)
 })
 
-t.test('a closed server is listed once for all messages of a turn', async (t) => {
+t.test('a closed server is announced only once for all the messages it sends in one tick', async (t) => {
   const [sim, [closed, other]] = await setup(2)
   closed!.hub.close(closed!)
   closed!.publish(100)
@@ -290,7 +290,7 @@ t.test('a closed server is listed once for all messages of a turn', async (t) =>
   t.strictSame([other!.received.get('s0'), other!.gone, other!.hub.others(other!)], [upTo(100), ['s0', 's0'], []])
 })
 
-t.test('a frame behind the leave message of a peer causes no warning at a later stop', async (t) => {
+t.test("a frame that arrives after its sender's leave message causes no warning at shutdown", async (t) => {
   const [sim, [stays, leaves]] = await setup(2)
   const sender = getPeerPort(sim.peers[1]).incarnation
   await Promise.all([sim.peers[1]!.stop(), sim.run(2_000)])
@@ -300,7 +300,7 @@ t.test('a frame behind the leave message of a peer causes no warning at a later 
   t.equal(leaves!.received.size, 0)
 })
 
-t.test('a stop during the start reports the packets that wait', async (t) => {
+t.test('stopping during startup warns about buffered packets', async (t) => {
   const [sim] = await setup(1)
   for (const count of [0, 1]) {
     const peer = sim.add()

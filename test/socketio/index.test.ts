@@ -7,7 +7,7 @@ import { until } from '../fixtures/until.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { cluster, connect, heard, know, type Member, member, serve } from './fixtures/cluster.js'
 
-t.test('a broadcast reaches the clients of all servers, with binary data', async (t) => {
+t.test('a broadcast with binary data reaches clients on all servers', async (t) => {
   const members = await cluster(t)
   const calls = heard(
     members.map(({ client }) => client),
@@ -18,7 +18,7 @@ t.test('a broadcast reaches the clients of all servers, with binary data', async
   for (const call of calls) t.strictSame(call, [[1, { two: '2' }, Buffer.from([3, 4])]])
 })
 
-t.test('rooms, exceptions and the flag local choose the clients', async (t) => {
+t.test('rooms, except() and the local flag select the recipients', async (t) => {
   const members = await cluster(t)
   const [a, b, c] = members.map(({ server }) => server)
   const calls = heard(
@@ -44,7 +44,7 @@ t.test('rooms, exceptions and the flag local choose the clients', async (t) => {
   ])
 })
 
-t.test('acknowledgements of all clients are collected', async (t) => {
+t.test('collects acknowledgments from clients on all servers', async (t) => {
   const members = await cluster(t)
   const [a] = members.map(({ server }) => server)
   members.forEach(({ client }, i) => client.on('ask', (answer) => answer(Buffer.from([i]))))
@@ -57,7 +57,7 @@ t.test('acknowledgements of all clients are collected', async (t) => {
   await t.rejects(a!.timeout(100).emitWithAck('ask'), /timed out/, 'a silent client is not waited for')
 })
 
-t.test('sockets of other servers join, leave and are disconnected', async (t) => {
+t.test('socketsJoin, socketsLeave and disconnectSockets apply to sockets on other servers', async (t) => {
   const members = await cluster(t)
   const [a] = members.map(({ server }) => server)
   const sockets = members.map(({ socket }) => socket)
@@ -104,7 +104,7 @@ t.test('sockets of other servers join, leave and are disconnected', async (t) =>
   )
 })
 
-t.test('fetchSockets returns the sockets of all servers', async (t) => {
+t.test('fetchSockets() returns the sockets on all servers', async (t) => {
   const members = await cluster(t)
   const [a] = members.map(({ server }) => server)
   const { socket } = members[1]!
@@ -118,7 +118,7 @@ t.test('fetchSockets returns the sockets of all servers', async (t) => {
   t.strictSame([...(await a!.of('/').allSockets())].sort(), members.map(({ socket }) => socket.id).sort())
 })
 
-t.test('serverSideEmit reaches the other servers and collects their answers', async (t) => {
+t.test('serverSideEmit() reaches the other servers and collects their responses', async (t) => {
   const members = await cluster(t)
   const [a, b, c] = members.map(({ server }) => server)
   const calls = heard([a!, b!, c!], 'hello')
@@ -130,7 +130,7 @@ t.test('serverSideEmit reaches the other servers and collects their answers', as
   t.strictSame(((await a!.serverSideEmitWithAck('sum', 1)) as number[]).sort(), [2, 3])
 })
 
-t.test('a server that closes or stops is not waited for', async (t) => {
+t.test("requests don't wait for a server that closes or whose peer stops", async (t) => {
   const members = await cluster(t, 4)
   const [a, b, c, d] = members.map(({ server }) => server)
   b!.on('hello', (answer: (value: string) => void) => answer('b'))
@@ -141,7 +141,7 @@ t.test('a server that closes or stops is not waited for', async (t) => {
   t.equal((await a!.fetchSockets()).length, 2)
 })
 
-t.test('a server that says goodbye and closes at once is not waited for', async (t) => {
+t.test("requests don't wait for a server that emits and then closes immediately", async (t) => {
   const [a, b] = (await cluster(t, 2)).map(({ server }) => server)
   const found = new Promise<number>((resolve, reject) => {
     a!.on('bye', () => a!.fetchSockets().then(({ length }) => resolve(length), reject))
@@ -151,7 +151,7 @@ t.test('a server that says goodbye and closes at once is not waited for', async 
   t.equal(await found, 1)
 })
 
-t.test('namespaces are apart, also those that are made on demand', async (t) => {
+t.test('namespaces are isolated, including dynamic ones', async (t) => {
   const members = await cluster(t)
   const servers = members.map(({ server }) => server)
   for (const server of servers) server.of(/^\/room-\d+$/)
@@ -169,7 +169,7 @@ t.test('namespaces are apart, also those that are made on demand', async (t) => 
   t.strictSame(others, [[], [], []])
 })
 
-t.test('several servers on one peer form one cluster, and another name forms another', async (t) => {
+t.test('servers on the same peer form one cluster unless they have different names', async (t) => {
   const [first, second] = await cluster(t, 2)
   const same = await serve(t, first!.peer)
   const apart = await serve(t, first!.peer, { name: 'apart' })
@@ -186,7 +186,7 @@ t.test('several servers on one peer form one cluster, and another name forms ano
   t.equal((await first!.server.fetchSockets()).length, 3)
 })
 
-t.test('large packets arrive in order with small ones', async (t) => {
+t.test('large and small packets arrive in order', async (t) => {
   const members = await cluster(t, 2, { server: { maxHttpBufferSize: 1e8 } })
   const calls = heard([members[1]!.client], 'news')
   const large = Buffer.alloc(5_000_000, 'large')
@@ -200,7 +200,7 @@ t.test('large packets arrive in order with small ones', async (t) => {
   t.ok(large.equals((calls[0]![1] as [Buffer])[0]))
 })
 
-t.test('clients of a new server get nothing old', async (t) => {
+t.test("clients of a new server don't receive earlier packets", async (t) => {
   const members = await cluster(t, 2)
   members[0]!.server.emit('news', 'old')
   const newcomer = await member(t, members[0]!.peer.name)
@@ -211,7 +211,7 @@ t.test('clients of a new server get nothing old', async (t) => {
   t.strictSame(calls, [[['new']]])
 })
 
-t.test('a restarted peer connects its server again', async (t) => {
+t.test('a server rejoins the cluster when its peer restarts', async (t) => {
   const members = await cluster(t, 2)
   const [a, b] = members.map(({ server }) => server)
   await members[1]!.peer.stop()
@@ -225,7 +225,7 @@ t.test('a restarted peer connects its server again', async (t) => {
   t.strictSame(calls, [[['again']]])
 })
 
-t.test('a client recovers at any server, with the packets that it missed', async (t) => {
+t.test('a client recovers its session and missed packets on any server', async (t) => {
   const recovery = { maxDisconnectionDuration: 60_000 }
   const members = await cluster(t, 3, { server: { connectionStateRecovery: recovery } })
   const [a, b, c] = members.map(({ server }) => server)
@@ -281,7 +281,7 @@ t.test('a client recovers at any server, with the packets that it missed', async
   t.ok(last.recovered, 'also when a server closes')
 })
 
-t.test('a client that was away too long, or has a wrong offset, begins anew', async (t) => {
+t.test('a client gets a new session if it was offline too long or has an unknown ID or offset', async (t) => {
   const [only] = await cluster(t, 1, { server: { connectionStateRecovery: { maxDisconnectionDuration: 100 } } })
   const { client, server } = only!
   for (const change of [{ _pid: 'unknown' }, { _lastOffset: 'unknown' }, { delay: 200 }]) {
@@ -295,7 +295,7 @@ t.test('a client that was away too long, or has a wrong offset, begins anew', as
   }
 })
 
-t.test('a process without a web server can emit to all clients', async (t) => {
+t.test('a process without an HTTP server can emit to all clients', async (t) => {
   const [member] = await cluster(t, 1)
   const peer = await new Telepathine(0, [member!.peer.name]).start().ready()
   t.teardown(() => peer.stop())
@@ -307,7 +307,7 @@ t.test('a process without a web server can emit to all clients', async (t) => {
   t.equal((await emitter.fetchSockets()).length, 1)
 })
 
-t.test('errors in callbacks and data that cannot be sent are warnings', async (t) => {
+t.test('reports callback errors and unserializable data as warnings', async (t) => {
   const recovery = { maxDisconnectionDuration: 60_000 }
   const members = await cluster(t, 2, { server: { connectionStateRecovery: recovery } })
   const [{ server: a, peer, client, socket }, b] = members as [Member, Member]
@@ -344,7 +344,7 @@ t.test('errors in callbacks and data that cannot be sent are warnings', async (t
   t.match(warnings, [/by a handler/, /by a callback/, /circular/, /circular/])
 })
 
-t.test('a packet that one client is to acknowledge goes to no other server', async (t) => {
+t.test("a packet that expects an acknowledgment from one socket isn't sent to other servers", async (t) => {
   const recovery = { maxDisconnectionDuration: 60_000 }
   const members = await cluster(t, 2, { server: { connectionStateRecovery: recovery } })
   const [a, b] = members as [Member, Member]
@@ -358,12 +358,12 @@ t.test('a packet that one client is to acknowledge goes to no other server', asy
   t.equal((calls[0]![0] as unknown[])[0], 'end')
 })
 
-t.test('a wrong argument is refused', async (t) => {
+t.test('createAdapter() rejects invalid arguments', async (t) => {
   t.throws(() => createAdapter({} as Telepathine), { code: 'ERR_OPTION' })
   t.throws(() => createAdapter(new Telepathine(0), { name: 1 as unknown as string }), { code: 'ERR_OPTION' })
 })
 
-t.test('a server that stops right after a burst delivers it', async (t) => {
+t.test('a server that stops right after a burst still delivers all of it', async (t) => {
   const [receiver, closing, stopping] = (await cluster(t)) as [Member, Member, Member]
   const [calls] = heard([receiver.client], 'news')
   const burst = ({ server }: Member): void => {

@@ -3,7 +3,7 @@ import { frameHeaderBytes, splitIntoParts } from '../../lib/socketio/frame.js'
 import { MessageAssembler } from '../../lib/socketio/message-assembler.js'
 import { encodeMessage, maxMessageBytes } from '../../lib/socketio/message.js'
 
-t.test('a message in countless empty parts is refused, and the next one arrives', (t) => {
+t.test('rejects a message split into too many empty parts, and accepts the next one', (t) => {
   const messages: Buffer[] = []
   const inbox = new MessageAssembler(maxMessageBytes, (message) => void messages.push(message))
   const count = 10_000

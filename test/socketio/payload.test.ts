@@ -61,7 +61,7 @@ const values: Record<string, unknown> = {
   'binary data beside half of an emoji': [Buffer.from('a'), '\ud83e', { '\0binary': 0 }],
 }
 
-t.test('clients of another server get the same packet as those of the sender', async (t) => {
+t.test('clients on another server receive the same packet as local clients', async (t) => {
   for (const [name, value] of Object.entries(values)) {
     t.strictSame(encoded(sent(['news', value])), encoded(['news', value]), name)
   }
@@ -72,14 +72,14 @@ t.test('plain arguments are not copied', async (t) => {
   t.equal(toPayload(data, {}, true).data, data)
 })
 
-t.test('arguments that no client can get are refused before they are sent', async (t) => {
+t.test("rejects arguments that can't be encoded for clients before sending them", async (t) => {
   const circular: Record<string, unknown> = {}
   circular['left'] = circular['right'] = circular
   t.throws(() => sent(['news', circular]), /circular/)
   t.throws(() => sent(['news', { id: 1n }]), TypeError)
 })
 
-t.test('another parser gets the types that JSON lacks', async (t) => {
+t.test("a custom parser receives types that JSON can't represent", async (t) => {
   const rich = [1n, new Map([[1, 2]]), new Set([1]), new Date(5), undefined]
   t.strictSame(sent(rich, false), rich)
   t.strictSame(sent([new Prices([['tea', 3]]), new SoldOut()], false), [{ tea: 3 }, { status: 409 }])

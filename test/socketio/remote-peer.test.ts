@@ -37,7 +37,7 @@ function receive(peer: RemotePeer, acknowledged: number, first: number, ...parts
   return peer.receive(readHeader(frame)!, frame)
 }
 
-t.test('parts wait while the connection is full, and are sent again until they are acknowledged', async (t) => {
+t.test('holds parts while the connection is full, and resends them until they are acknowledged', async (t) => {
   const { peer, sent } = setup(30_000)
   for (let i = 0; i < 4; i++) peer.add(splitIntoParts(encodeMessage('x'.repeat(40_000).split(' '))))
   peer.flush()
@@ -56,7 +56,7 @@ t.test('parts wait while the connection is full, and are sent again until they a
   t.equal(peer.nextSequence, 6)
 })
 
-t.test('parts without an acknowledgement are sent again by the second check', async (t) => {
+t.test('resends unacknowledged parts on the second check', async (t) => {
   const { peer, sent } = setup()
   peer.flush()
   t.ok(peer.resendIfOverdue())
@@ -65,7 +65,7 @@ t.test('parts without an acknowledgement are sent again by the second check', as
   t.strictSame(sent, [1, 1])
 })
 
-t.test('a peer that acknowledges nothing is given up before memory runs out', async (t) => {
+t.test('stops buffering for a peer that never acknowledges, to bound memory use', async (t) => {
   const { peer } = setup()
   const parts = splitIntoParts(new Uint8Array(maxMessageBytes))
   t.ok(peer.add(parts))
@@ -76,7 +76,7 @@ t.test('a peer that acknowledges nothing is given up before memory runs out', as
   t.equal(frameHeaderBytes, writeHeader({ sender: 1, receiver: 1, acknowledged: 0, first: 0 }).length)
 })
 
-t.test('frames that arrive in the wrong order drop no messages, and a peer that has forgotten this one does', (t) => {
+t.test('keeps buffered messages if frames are reordered, but not if the remote peer has forgotten this one', (t) => {
   const { peer } = setup()
   const [start, second] = [
     splitIntoParts(encodeMessage([HubMessageKind.servers, []]), 'start'),

@@ -22,14 +22,14 @@ t.test('namespaces share a store, and each lists and clears only its own keys', 
   t.same(await Promise.all(caches.map((cache) => cache.get('k102'))), [undefined, 2, 2])
 })
 
-t.test('the adapter refuses what is no store', async (t) => {
+t.test('keyvStore() rejects an argument that is not a store', async (t) => {
   await using queue = await openQueue('memory:')
   for (const given of [queue, new Map(), 'name', undefined]) {
     t.throws(() => keyvStore(given as never), { code: 'ERR_OPTION', message: /queue\.store\(name\)/ })
   }
 })
 
-t.test('a value that is too large deletes the old one, but not the next', async (t) => {
+t.test('an oversized set() deletes the old value, but not one that is set afterwards', async (t) => {
   await using queue = await openQueue('memory:')
   const adapter = keyvStore(queue.store('s'))
   const refused = () => t.rejects(adapter.set('k', 'ü'.repeat(600_000)), { code: 'ERR_TOO_LARGE' })

@@ -4,7 +4,7 @@ import { rateLimitStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
-t.test('the store answers as the MemoryStore does, for any key and a window of 30 days', async (t) => {
+t.test("behaves like express-rate-limit's MemoryStore, for any key and a 30-day window", async (t) => {
   await using queue = await openQueue('memory:')
   const [store, memory] = [rateLimitStore(queue.store('s')), new MemoryStore()]
   t.teardown(() => memory.shutdown())
@@ -20,7 +20,7 @@ t.test('the store answers as the MemoryStore does, for any key and a window of 3
   t.equal(await store.get('127.0.0.1'), undefined)
 })
 
-t.test('requests do not extend a window, and the next one begins at one', async (t) => {
+t.test('requests do not extend a window, and the count restarts in the next window', async (t) => {
   await using queue = await openQueue('memory:')
   const counts = queue.store('s')
   const store = rateLimitStore(counts)
@@ -33,7 +33,7 @@ t.test('requests do not extend a window, and the next one begins at one', async 
   t.equal((await store.increment('anna')).totalHits, 1)
 })
 
-t.test('a decrement warns in an outage, where an increment rejects', async (t) => {
+t.test('during an outage, decrement() warns whereas increment() rejects', async (t) => {
   await using queue = await openQueue('memory:')
   const store = rateLimitStore(queue.store('s'))
   queue.setFaults({ isAway: true })

@@ -27,7 +27,7 @@ async function setUp(t: Test) {
 
 const dataOf = (user: string, expires?: Date) => ({ user, cookie: { expires } }) as unknown as SessionData
 
-t.test('a request that began before a logout does not bring the session back', async (t) => {
+t.test('a request that started before a logout does not restore the session', async (t) => {
   const { store, get, set, touch, destroy } = await setUp(t)
   await set('id', dataOf('anna'))
   const loaded = store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
@@ -39,7 +39,7 @@ t.test('a request that began before a logout does not bring the session back', a
   t.equal(await get('id'), null)
 })
 
-t.test('a session lasts as long as its cookie, and a renewal keeps its data', async (t) => {
+t.test('a session expires with its cookie, and touch() does not overwrite its data', async (t) => {
   const { get, set, touch, leftMs } = await setUp(t)
   await set('id', dataOf('anna'))
   t.equal(Math.ceil((await leftMs('id')) / 60_000), 1)
@@ -94,7 +94,7 @@ for (const [maxAge, skippedMs] of [
   [100_000, 1_000],
   [86_400_000, 60_000],
 ] as const) {
-  t.test(`a session with a maxAge of ${maxAge} is renewed after ${skippedMs} ms, and only read before`, async (t) => {
+  t.test(`with a maxAge of ${maxAge}, touch() skips the write for ${skippedMs} ms`, async (t) => {
     const { clock, load, touch, set, costOf, leftMs } = await loggedIn(t, maxAge)
     const request = async () => touch('id', await load())
     clock.tick(skippedMs - 1)
@@ -118,7 +118,7 @@ t.test('a request saves its session without a second read, and the later of two 
   t.match(await get('id'), { user: 'ben' })
 })
 
-t.test('a renewal stores an earlier end or a changed cookie, however small the change', async (t) => {
+t.test('touch() always stores an earlier expiry or a changed cookie, however small the change', async (t) => {
   const { load, get, touch, leftMs } = await loggedIn(t, 100_000)
   const loaded = await load()
   loaded.cookie.maxAge = 99_999
@@ -131,7 +131,7 @@ t.test('a renewal stores an earlier end or a changed cookie, however small the c
   t.equal(await leftMs('id'), 5_000)
 })
 
-t.test('a shortened lifetime holds against renewals before and after it', async (t) => {
+t.test('a shortened lifetime is not undone by concurrent touch() calls', async (t) => {
   const { clock, load, touch, leftMs } = await loggedIn(t, 100_000)
   clock.tick(5_000)
   const [before, shortening, after] = [await load(), await load(), await load()]
@@ -140,7 +140,7 @@ t.test('a shortened lifetime holds against renewals before and after it', async 
   t.equal(await leftMs('id'), 10_000)
 })
 
-t.test('a renewal waits for a save that is under way', async (t) => {
+t.test('touch() waits for an in-flight save', async (t) => {
   const { queue, store, load, touch } = await loggedIn(t, 100_000)
   const loaded = Object.assign(await load(), { user: 'ben' })
   store.set('id', loaded)
@@ -148,7 +148,7 @@ t.test('a renewal waits for a save that is under way', async (t) => {
   t.match(await queue.engine.stores?.get('s', 'id'), { revision: 2 })
 })
 
-t.test('a missing or impossible id means no session, and cannot be saved', async (t) => {
+t.test('a missing or invalid id reads as no session, and cannot be saved', async (t) => {
   const { get, set, touch, destroy } = await setUp(t)
   for (const id of [undefined, null, false, '', 5, '\ud800', 'x'.repeat(513)] as string[]) {
     t.strictSame([await get(id), await touch(id, dataOf('anna')), await destroy(id)], [null, undefined, undefined])
@@ -156,7 +156,7 @@ t.test('a missing or impossible id means no session, and cannot be saved', async
   }
 })
 
-t.test('the headers of a redirect leave only when the login is stored', async (t) => {
+t.test("a redirect's headers are sent only after the session is stored", async (t) => {
   const { store, queue } = await setUp(t)
   queue.setFaults({ latencyMs: [100, 100] })
   const app = express().use(session({ store, secret: 's', resave: false, saveUninitialized: false }))
@@ -184,7 +184,7 @@ t.test('the store lists, counts and clears its sessions', async (t) => {
   t.equal(await promisify(store.length.bind(store))(), 0)
 })
 
-t.test('the adapter refuses a missing package and bad options', async (t) => {
+t.test('sessionStore() rejects a missing express-session argument and invalid options', async (t) => {
   await using queue = await openQueue('memory:')
   const store = queue.store('s')
   t.throws(() => sessionStore(store as never, store), { code: 'ERR_OPTION', message: /express-session/ })

@@ -8,7 +8,7 @@ import { CallError, Dispatcher, RemoteError, type Call, type WorkerInfo } from '
 import { MemoryTransport, World } from '../fixtures/world.js'
 import { Crew } from './fixtures/crew.js'
 
-t.test('any peer can call a function that one peer serves, also the peer itself', async (t) => {
+t.test('any peer can call a service, including the peer that serves it', async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve('wordcount', (text: string) => text.split(' ').length, { tags: ['a'], version: '2' })
   await crew.sim.run(100)
@@ -17,7 +17,7 @@ t.test('any peer can call a function that one peer serves, also the peer itself'
   t.strictSame(crew.work(0).workers('other'), [])
 })
 
-t.test('a peer sends itself large inputs and results', async (t) => {
+t.test('a peer can call its own service with large inputs and results', async (t) => {
   const crew = await Crew.of(1)
   crew.work(0).serve('echo', (bytes: Uint8Array) => bytes)
   for (const size of [100_000, 3_000_000]) {
@@ -27,7 +27,7 @@ t.test('a peer sends itself large inputs and results', async (t) => {
   }
 })
 
-t.test('a new peer can be called from its peer:start event on', async (t) => {
+t.test('a joining peer can call a worker from its peer:start listener', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('a', () => 'a')
   await crew.sim.run(100)
@@ -45,7 +45,7 @@ t.test('a new peer can be called from its peer:start event on', async (t) => {
   t.strictSame(outcomes, ['a'])
 })
 
-t.test('adverts are not among the keys that users see', async (t) => {
+t.test('service advertisements are hidden from user keys and events', async (t) => {
   const crew = await Crew.of(2)
   const noticed: unknown[] = []
   crew.peer(0).know('**', (_peer, _value, key) => void noticed.push(key))
@@ -62,7 +62,7 @@ t.test('adverts are not among the keys that users see', async (t) => {
   t.strictSame(noticed, [])
 })
 
-t.test('users can set keys that begin like those of adverts', async (t) => {
+t.test('user keys do not collide with the internal keys of service advertisements', async (t) => {
   const crew = await Crew.of(2)
   const heard: unknown[] = []
   crew.peer(0).on('set', (_, key) => void heard.push(key))
@@ -86,7 +86,7 @@ t.test('users can set keys that begin like those of adverts', async (t) => {
   )
 })
 
-t.test('a call that no peer serves fails at once', async (t) => {
+t.test('a call fails immediately with ERR_NO_WORKER if no worker matches', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('a', () => 1, { tags: ['x'] })
   await crew.sim.run(100)
@@ -112,7 +112,7 @@ t.test('a call that no peer serves fails at once', async (t) => {
   t.strictSame([nothing.results.size, nothing.complete], [0, true])
 })
 
-t.test('an error arrives with name, message, code and data, and with its stack if allowed', async (t) => {
+t.test('a handler error keeps its name, message, code and data, and its stack if stacks is enabled', async (t) => {
   const crew = await Crew.of(3, { stacks: false })
   const thrown = Object.assign(new RangeError('no such day'), { code: 'E_DAY', data: { day: 32 } })
   for (const index of [1, 2])
@@ -151,7 +151,7 @@ t.test('an error arrives with name, message, code and data, and with its stack i
   t.match(((await chatty.error(chatty.work(0).request('fails'))).cause as Error).stack, 'dispatcher.test')
 })
 
-t.test('a deadline fails the call, aborts the handler and limits the calls that the handler makes', async (t) => {
+t.test('a timeout fails the call, aborts the handler and propagates to nested calls', async (t) => {
   const crew = await Crew.of(3)
   const seen: unknown[] = []
   crew.work(1).serve('outer', async (_: unknown, call: Call) => {
@@ -177,7 +177,7 @@ t.test('a deadline fails the call, aborts the handler and limits the calls that 
   t.ok(seen.includes('ERR_TIMEOUT') || seen.includes('ERR_ABORTED'))
 })
 
-t.test('a call times out after 30 seconds, and never with timeout 0 or Infinity', async (t) => {
+t.test('a call times out after 30 seconds by default, and never with timeout 0 or Infinity', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('slow', async () => {
     await crew.sleep(1, 40_000)
@@ -201,7 +201,7 @@ t.test('a call times out after 30 seconds, and never with timeout 0 or Infinity'
   t.strictSame(settled.slice(1).sort(), ['0 done', 'Infinity done'])
 })
 
-t.test('an aborted signal fails the call at once and aborts the handler', async (t) => {
+t.test('aborting the signal fails the call immediately and aborts the handler', async (t) => {
   const crew = await Crew.of(2)
   const seen: string[] = []
   crew.work(1).serve('wait', async (_: unknown, call: Call) => {
@@ -224,7 +224,7 @@ t.test('an aborted signal fails the call at once and aborts the handler', async 
   t.equal(seen.length, 2)
 })
 
-t.test('a queued call that is cancelled never runs', async (t) => {
+t.test('a queued call never runs if it is aborted or times out', async (t) => {
   const crew = await Crew.of(2)
   const ran: number[] = []
   crew.work(1).serve(
@@ -249,7 +249,7 @@ t.test('a queued call that is cancelled never runs', async (t) => {
   t.strictSame(ran, [1, 3])
 })
 
-t.test('a call fails with ERR_BUSY and a retry time after other workers refused it too', async (t) => {
+t.test("a busy worker's calls go to another worker, or fail with ERR_BUSY and retryAfterMs", async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve(
     'one',
@@ -274,7 +274,7 @@ t.test('a call fails with ERR_BUSY and a retry time after other workers refused 
   await crew.value(running)
 })
 
-t.test('a caller has at most maxPending calls under way', async (t) => {
+t.test('a call fails with ERR_OVERLOAD when maxPending calls are in flight', async (t) => {
   const crew = await Crew.of(2, { maxPending: 10 })
   crew.work(1).serve('wait', async () => {
     await crew.sleep(1, 100)
@@ -286,7 +286,7 @@ t.test('a caller has at most maxPending calls under way', async (t) => {
   await crew.value(crew.work(0).request('wait'))
 })
 
-t.test('calls to a crashed worker fail at once, and idempotent ones go to another', async (t) => {
+t.test('when a worker crashes, idempotent calls are retried elsewhere and other calls fail', async (t) => {
   const crew = await Crew.of(3)
   const attempts: unknown[] = []
   for (const index of [1, 2]) {
@@ -312,7 +312,7 @@ t.test('calls to a crashed worker fail at once, and idempotent ones go to anothe
   ])
 })
 
-t.test('calls to a silent host fail once the peer counts as dead, before their timeout', async (t) => {
+t.test('calls to an unresponsive worker fail when it is declared dead, before their timeout', async (t) => {
   const crew = await Crew.of(4)
   crew.work(1).serve('work', () => new Promise(() => undefined))
   await crew.sim.run(100)
@@ -324,7 +324,7 @@ t.test('calls to a silent host fail once the peer counts as dead, before their t
   t.ok(tookMs < 10_000, String(tookMs))
 })
 
-t.test('a call that never left its peer goes to another worker, idempotent or not', async (t) => {
+t.test('calls sent just after a worker crashes either run once or fail with ERR_PEER_LOST', async (t) => {
   const crew = await Crew.of(3, { seed: 5 })
   const ran: number[] = []
   for (const index of [1, 2]) crew.work(index).serve('work', () => void ran.push(index))
@@ -359,7 +359,7 @@ class ForgottenTransport extends MemoryTransport {
   }
 }
 
-t.test('the first calls to a peer are settled when its connection was dead and is replaced', async (t) => {
+t.test('replacing a dead connection promptly fails or retries the first calls sent over it', async (t) => {
   const world = new World()
   const transport = new ForgottenTransport(world)
   const b = world.peer().start()
@@ -380,7 +380,7 @@ t.test('the first calls to a peer are settled when its connection was dead and i
   await world.stop()
 })
 
-t.test('the calls of a lost caller are cancelled, and its pushes finish', async (t) => {
+t.test('when a caller crashes, its requests are canceled by default but its pushes finish', async (t) => {
   const crew = await Crew.of(2)
   const seen: string[] = []
   const serve = (name: string, onCallerLost?: 'finish'): void => {
@@ -414,7 +414,7 @@ t.test('the calls of a lost caller are cancelled, and its pushes finish', async 
   t.strictSame(seen.slice(1).sort(), ['cancels done', 'finishes done', 'pushed done'])
 })
 
-t.test('a restarted peer takes no messages for its previous incarnation', async (t) => {
+t.test('a restarted peer ignores responses addressed to its previous incarnation', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('slow', async () => {
     await crew.sleep(1, 300)
@@ -433,7 +433,7 @@ t.test('a restarted peer takes no messages for its previous incarnation', async 
   t.ok(outcome.tookMs >= 295, `${outcome.tookMs} ms: not the answer to the call of before`)
 })
 
-t.test('a withdrawn service finishes admitted calls and sends new ones to other workers', async (t) => {
+t.test('a withdrawn service finishes accepted calls while new calls go to other workers', async (t) => {
   const crew = await Crew.of(3)
   const done: number[] = []
   const serve = (index: number) =>
@@ -464,7 +464,7 @@ t.test('a withdrawn service finishes admitted calls and sends new ones to other 
   t.match(await crew.error(crew.work(0).request('job')), { code: 'ERR_NO_WORKER' })
 })
 
-t.test('a withdrawn service aborts calls that take longer than the grace', async (t) => {
+t.test('a withdrawn service aborts calls that outlast the grace period', async (t) => {
   const crew = await Crew.of(2)
   const withdraw = crew.work(1).serve('stuck', () => new Promise(() => undefined), { concurrency: 1 })
   await crew.sim.run(100)
@@ -478,7 +478,7 @@ t.test('a withdrawn service aborts calls that take longer than the grace', async
   t.match(waiting && (await crew.settles(waiting)).error, { code: 'ERR_DRAINING', maybeExecuted: false })
 })
 
-t.test('callers learn what became of their calls although the news of the stop is faster', async (t) => {
+t.test('queued calls fail with ERR_DRAINING even if the shutdown broadcast arrives first', async (t) => {
   const codes: unknown[] = []
   for (let seed = 1; seed <= 10; seed++) {
     const world = new World(seed, 6)
@@ -523,7 +523,7 @@ t.test('stopping a dispatcher or its peer settles all calls', async (t) => {
   t.equal(another.workers('stuck').length, 1, 'a restarted peer serves its names again')
 })
 
-t.test('the dispatchers of one peer stop independently', async (t) => {
+t.test('dispatchers on the same peer stop independently', async (t) => {
   const crew = await Crew.of(2)
   const second = new Dispatcher(crew.peer(1))
   crew.work(1).serve('a', () => 'a')
@@ -536,7 +536,7 @@ t.test('the dispatchers of one peer stop independently', async (t) => {
   t.equal((await crew.error(crew.work(0).request('b'))).code, 'ERR_NO_WORKER')
 })
 
-t.test('a peer without dispatchers refuses calls, which go to other workers', async (t) => {
+t.test('a call fails promptly with ERR_NO_WORKER if its worker has just stopped its dispatcher', async (t) => {
   const crew = await Crew.of(2, { latencyMs: [40, 40] })
   crew.work(1).serve('a', () => 1)
   await crew.sim.run(200)
@@ -553,7 +553,7 @@ t.test('a peer without dispatchers refuses calls, which go to other workers', as
   await crew.value(again.stop())
 })
 
-t.test('a status that is an object is advertised whenever it changes', async (t) => {
+t.test('advertises changes to a status that is an object', async (t) => {
   const crew = await Crew.of(2)
   let cpu = 1
   crew.work(1).serve('a', () => 1)
@@ -565,7 +565,7 @@ t.test('a status that is an object is advertised whenever it changes', async (t)
   t.strictSame(crew.work(0).workers('a')[0]?.load, { cpu: 2 })
 })
 
-t.test('code that outlives its handler makes calls with a timeout of their own', async (t) => {
+t.test("a call made after its handler has returned does not inherit the handler's deadline", async (t) => {
   const crew = await Crew.of(2)
   const [one, two] = [crew.work(0), crew.work(1)]
   const late: unknown[] = []
@@ -587,7 +587,7 @@ t.test('code that outlives its handler makes calls with a timeout of their own',
   t.strictSame(late, ['b'])
 })
 
-t.test('a call with probes goes to the least busy of the probed workers', async (t) => {
+t.test('a call with the probe option goes to the least busy of the probed workers', async (t) => {
   const crew = await Crew.of(4)
   const slow = async (_: unknown, call: Call): Promise<string> => {
     await crew.sleep(0, 5_000)
@@ -608,7 +608,7 @@ t.test('a call with probes goes to the least busy of the probed workers', async 
   t.ok(held.every(({ isSettled }) => isSettled))
 })
 
-t.test('a single worker is not probed, and silent or lost ones are not awaited', async (t) => {
+t.test('probing is skipped for a single worker, and does not hang on stalled or crashed workers', async (t) => {
   const crew = await Crew.of(4)
   crew.work(1).serve('a', () => 1)
   await crew.sim.run(100)
@@ -634,7 +634,7 @@ t.test('a single worker is not probed, and silent or lost ones are not awaited',
   t.equal((await crew.error(stopped)).code, 'ERR_STOPPED')
 })
 
-t.test('calls with the wait option queue beyond maxPending instead of failing', async (t) => {
+t.test('calls with the wait option are queued instead of failing when maxPending is reached', async (t) => {
   const crew = await Crew.of(2, { maxPending: 2 })
   const order: unknown[] = []
   crew.work(1).serve('a', async (n: number) => {
@@ -718,7 +718,7 @@ t.test('a stream yields all values in order, and the returned value last', async
   for (const values of await crew.value(Promise.all(callers))) t.equal(values.length, 51)
 })
 
-t.test('a stream sends no faster than it is read, and leaving it ends the generator', async (t) => {
+t.test('a stream applies backpressure, and closing it terminates the generator', async (t) => {
   const crew = await Crew.of(2)
   let made = 0
   let ended = ''
@@ -745,7 +745,7 @@ t.test('a stream sends no faster than it is read, and leaving it ends the genera
   t.equal(ended, 'ERR_ABORTED')
 })
 
-t.test('a broken stream throws after the values that have arrived', async (t) => {
+t.test('a failed stream yields the values already received, then throws', async (t) => {
   const crew = await Crew.of(3)
   for (const index of [1, 2]) {
     crew.work(index).serve('ticks', async function* () {
@@ -776,7 +776,7 @@ t.test('a broken stream throws after the values that have arrived', async (t) =>
   t.ok(seen.length >= 4 && seen.every((value, i) => value === i), 'the call is not retried after the first value')
 })
 
-t.test('gather yields each outcome as it arrives; errors are answers, and lost peers are missing', async (t) => {
+t.test('gather yields results and errors as they arrive, and reports timed-out peers as missing', async (t) => {
   const crew = await Crew.of(5)
   crew.work(1).serve('ask', () => 'one')
   crew.work(2).serve('ask', async () => {
@@ -833,7 +833,7 @@ t.test('gather cancels the other calls once it has enough results', async (t) =>
   t.equal((await crew.value(some.result())).results.size, 2)
 })
 
-t.test('a call with a known idempotency key joins the running call, gets its result, or is refused', async (t) => {
+t.test('calls with the same idempotency key share one execution, and a different input is rejected', async (t) => {
   const crew = await Crew.of(4)
   let runs = 0
   for (const index of [1, 2, 3]) {
@@ -859,7 +859,7 @@ t.test('a call with a known idempotency key joins the running call, gets its res
   t.equal(await crew.value(second), 'third: 1, run 3', 'the call that joined gets the result')
 })
 
-t.test('workers are selected by tags, key, turns, least load or a function', async (t) => {
+t.test('selects workers by tags, key, round-robin, load or a custom function', async (t) => {
   const crew = await Crew.of(4)
   for (const index of [1, 2, 3]) {
     crew.work(index).serve('who', () => index, { tags: index === 3 ? ['gpu', 'eu'] : index === 2 ? ['eu'] : [] })
@@ -892,7 +892,7 @@ t.test('workers are selected by tags, key, turns, least load or a function', asy
   t.match(thrown, { code: 'ERR_OPTION', cause: { message: 'oh' } })
 })
 
-t.test('a worker that keeps failing is avoided for a while if there are others', async (t) => {
+t.test('temporarily avoids a worker that keeps failing if another worker is available', async (t) => {
   const crew = await Crew.of(3)
   let failures = 0
   crew.work(1).serve('job', () => {
@@ -917,7 +917,7 @@ t.test('a handler can deny a call', async (t) => {
   t.match(await crew.error(crew.work(0).request('secret')), { code: 'ERR_DENIED', peer: crew.name(1) })
 })
 
-t.test('values of every kind arrive unchanged, and too large ones are never sent', async (t) => {
+t.test('supported value types arrive unchanged, and oversized values are rejected', async (t) => {
   const crew = await Crew.of(2, { maxPayloadBytes: 4_000_000 })
   crew.work(1).serve('echo', (value: unknown) => value)
   await crew.sim.run(100)
@@ -950,7 +950,7 @@ t.test('values of every kind arrive unchanged, and too large ones are never sent
   t.equal(crew.work(1).stats.heldBytes, 0)
 })
 
-t.test('invalid arguments are refused by name', async (t) => {
+t.test('rejects invalid arguments and options', async (t) => {
   const crew = await Crew.of(1)
   const work = crew.work(0)
   t.throws(() => new Dispatcher({} as Telepathine), { code: 'ERR_OPTION' })
@@ -1052,7 +1052,7 @@ class StallingTransport extends SocketTransport {
   }
 }
 
-t.test('a worker stops only when callers that stood still know of it', async (t) => {
+t.test("a worker's shutdown waits for a stalled caller, whose call then goes to another worker", async (t) => {
   const transport = new StallingTransport()
   const a = await new Telepathine(0, [], { transport }).start().ready()
   const b = await new Telepathine(0, [a.name]).start().ready()
@@ -1071,7 +1071,7 @@ t.test('a worker stops only when callers that stood still know of it', async (t)
   await stopped
 })
 
-t.test('errors name a peer that was never started', async (t) => {
+t.test("error messages include the peer's name even if it was never started", async (t) => {
   const work = new Dispatcher(new Telepathine(4711))
   await t.rejects(work.request('price'), { code: 'ERR_STOPPED', message: /^127\.0\.0\.1:4711 is not running/ })
   await t.rejects(work.enqueue('mail'), { code: 'ERR_OPTION', message: /^127\.0\.0\.1:4711 has no queue/ })

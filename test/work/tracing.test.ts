@@ -65,7 +65,7 @@ function said<N extends keyof DiagnosticMessages>(t: Test, name: N): DiagnosticM
   return seen
 }
 
-t.test('a call and its handler are published on the tracing channels, each with one message object', async (t) => {
+t.test('a call and its handler each publish tracing channel events that share one message object', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('double', async (n: number) => {
     if (n < 0) throw new RangeError('too small')
@@ -112,7 +112,7 @@ t.test('a call and its handler are published on the tracing channels, each with 
   t.match(servings.find(([event]) => event === 'error')?.[1].error, { name: 'RangeError' })
 })
 
-t.test('a call that fails before it begins is published as failed', async (t) => {
+t.test('a call that fails before it is sent publishes an error event', async (t) => {
   const crew = await Crew.of(2)
   const calls = heard<CallMessage>(t, 'telepathine:call')
   t.equal((await crew.error(crew.work(0).request('unserved'))).code, 'ERR_NO_WORKER')
@@ -122,7 +122,7 @@ t.test('a call that fails before it begins is published as failed', async (t) =>
   t.equal(calls.filter(([event]) => event === 'end').length, 2)
 })
 
-t.test('a store that is bound to the start of a handler lasts to its end, in generators too', async (t) => {
+t.test('a store bound to the start channel is available throughout a handler, including a generator', async (t) => {
   const crew = await Crew.of(2)
   const storage = new AsyncLocalStorage<string>()
   const { start } = tracingChannel<unknown, ServeMessage>('telepathine:serve')
@@ -153,7 +153,7 @@ t.test('a store that is bound to the start of a handler lasts to its end, in gen
   t.equal(storage.getStore(), undefined)
 })
 
-t.test('attempts and refusals are published', async (t) => {
+t.test('publishes call attempts and rejections on diagnostics channels', async (t) => {
   const crew = await Crew.of(3)
   for (const worker of [1, 2]) {
     crew.work(worker).serve('slow', () => crew.sleep(worker, 50), { concurrency: 1, queue: 0 })
@@ -235,7 +235,7 @@ t.test("the span of a handler is a child of the caller's span", async (t) => {
   t.equal(chain[2]?.parentSpanContext?.isRemote, true)
 })
 
-t.test('pushes, streams and failed calls have spans, and the trace state is sent along', async (t) => {
+t.test('creates spans for pushes, streams and failed calls, and propagates the trace state', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('log', () => 1)
   crew.work(1).serve('fail', () => {
@@ -283,7 +283,7 @@ t.test('pushes, streams and failed calls have spans, and the trace state is sent
   t.ok(streams.some(({ kind, events }) => kind === SpanKind.SERVER && events.some(({ name }) => name === 'counts')))
 })
 
-t.test('leaving a stream early is no error of any span, unless the handler then fails by itself', async (t) => {
+t.test('closing a stream early marks no span as failed, unless the handler throws its own error', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('endless', async function* () {
     for (;;) yield await crew.sleep(1, 5).then(() => 1)
@@ -319,7 +319,7 @@ t.test('leaving a stream early is no error of any span, unless the handler then 
   }
 })
 
-t.test('a question that gather no longer needs is no error, but a call that its signal aborts is one', async (t) => {
+t.test('a call canceled by gather is not a span error, but a call aborted by its signal is', async (t) => {
   const crew = await Crew.of(3)
   for (const worker of [1, 2]) crew.work(worker).serve('vote', () => crew.sleep(worker, worker * 100))
   await crew.sim.run(100)
@@ -336,7 +336,7 @@ t.test('a question that gather no longer needs is no error, but a call that its 
   )
 })
 
-t.test('retries are events of the span of their call', async (t) => {
+t.test("records retries as events on the call's span", async (t) => {
   const crew = await Crew.of(3)
   for (const worker of [1, 2]) {
     crew.work(worker).serve('slow', () => crew.sleep(worker, 50), { concurrency: 1, queue: 0 })
@@ -365,7 +365,7 @@ t.test("the parent of a handler's span is the caller's span, not the active span
   t.equal(new Set(servers.map((span) => span.spanContext().traceId)).size, 3, 'queued calls have traces of their own')
 })
 
-t.test('without OpenTelemetry a call has no span and sends no trace context', async (t) => {
+t.test('without OpenTelemetry, a call has no span and sends no trace context', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('plain', () => trace.getActiveSpan())
   await crew.sim.run(100)
@@ -438,7 +438,7 @@ t.test('a job carries its trace context through the queue, and each attempt has 
   )
 })
 
-t.test('a trace context reads as it was written', async (t) => {
+t.test('a trace context survives an encode and decode round trip', async (t) => {
   for (const tracestate of ['', 'congo=t61rcWkgMzE,rojo=00f067aa0ba902b7', `a=${'x'.repeat(maxTraceStateBytes - 2)}`]) {
     const bytes = encodeTrace({ traceparent, tracestate })
     t.equal(bytes?.length, 25 + tracestate.length)
@@ -446,7 +446,7 @@ t.test('a trace context reads as it was written', async (t) => {
   }
 })
 
-t.test('an invalid trace parent is not sent', async (t) => {
+t.test('an invalid traceparent is not sent', async (t) => {
   for (const bad of [
     '',
     'nonsense',
@@ -459,14 +459,14 @@ t.test('an invalid trace parent is not sent', async (t) => {
     t.equal(encodeTrace({ traceparent: bad, tracestate: '' }), undefined, bad)
 })
 
-t.test('a trace state that is too long or not printable is left out, and the parent is sent', async (t) => {
+t.test('an oversized or unprintable tracestate is omitted, but the traceparent is still sent', async (t) => {
   for (const tracestate of [`a=${'x'.repeat(maxTraceStateBytes)}`, 'a=ü', 'a=1\r\nx: y']) {
     const bytes = encodeTrace({ traceparent, tracestate }) ?? new Uint8Array(0)
     t.strictSame(decodeTrace(bytes), { traceparent, tracestate: '' })
   }
 })
 
-t.test('malformed bytes decode to no trace context', async (t) => {
+t.test('decoding a malformed trace context returns undefined', async (t) => {
   const whole = encodeTrace({ traceparent, tracestate: 'a=1' }) ?? Buffer.alloc(0)
   for (let length = 0; length < 25; length++) t.equal(decodeTrace(whole.subarray(0, length)), undefined)
   t.equal(decodeTrace(new Uint8Array(25)), undefined, 'ids must not be all zeros')
@@ -474,7 +474,7 @@ t.test('malformed bytes decode to no trace context', async (t) => {
   t.equal(decodeTrace(Buffer.concat([whole, Buffer.from('\u0007')])), undefined, 'control characters')
 })
 
-t.test('calls of entities have spans at caller and host, also nested ones and those that wait in line', async (t) => {
+t.test('entity calls have client and server spans, including nested and queued calls', async (t) => {
   const cluster = await Cluster.of(counter)
   const finished = collected(t)
   const entity = cluster.at(0).get('a')
@@ -496,7 +496,7 @@ t.test('calls of entities have spans at caller and host, also nested ones and th
   ])
 })
 
-t.test('the spans of a method that never returns end with an error', async (t) => {
+t.test('the spans of an entity method that never returns end with an error', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const finished = collected(t)
   await cluster.failure(cluster.at(0).get('a', { timeout: 500 }).hang())

@@ -34,24 +34,24 @@ for (const [timers, install] of Object.entries({ fake, 'wrapped fake': `${fake};
     ${install}
     console.log(await Promise.race([${stop}.then(() => 'ended'), nextTurn]))`
 
-  t.test(`an unused worker beside another peer stops under ${timers} timers`, async (t) => {
+  t.test(`an unused worker in a two-peer cluster stops immediately with ${timers} timers`, async (t) => {
     t.equal(await firstLineOf(t, endsAtOnce('work.stop()')), 'ended')
   })
 
-  t.test(`a withdrawal with a running call ends under ${timers} timers`, async (t) => {
+  t.test(`withdrawing a service with a call in flight resolves immediately with ${timers} timers`, async (t) => {
     const before = `caller.request('slow'); while (finish === undefined) await turn(); finish()`
     t.equal(await firstLineOf(t, `${before}; ${endsAtOnce('withdraw()')}`), 'ended')
   })
 }
 
-t.test('with a wrapped setTimeout, an unused worker waits until its callers know of its stop', async (t) => {
+t.test("with a wrapped setTimeout, an unused worker's stop() waits until callers have been notified", async (t) => {
   const steps = `${wrap}
     await work.stop()
     console.log(caller.workers('slow').length)`
   t.equal(await firstLineOf(t, steps), '0')
 })
 
-t.test('with a wrapped setTimeout, a withdrawal waits until its caller has the answer', async (t) => {
+t.test('with a wrapped setTimeout, a withdrawal waits until the caller has the response', async (t) => {
   const steps = `${wrap}
     let answer = 'none'
     caller.request('slow').then((result) => (answer = result))

@@ -10,7 +10,7 @@ async function setUp(peers: number) {
 }
 
 for (const count of [1, 200]) {
-  t.test(`a process that ends right after a withdrawal loses none of ${count} answers`, async (t) => {
+  t.test(`a process that exits right after a withdrawal loses no responses (${count} in flight)`, async (t) => {
     const { sim, peer, work, others } = await setUp(2)
     const slow = () => new Promise((resolve) => peer.after(1_000, () => resolve('x'.repeat(20_000))))
     const withdraw = work.serve('slow', slow, { concurrency: count })
@@ -23,7 +23,7 @@ for (const count of [1, 200]) {
   })
 }
 
-t.test('a caller in the same process has its answer when a withdrawal resolves', async (t) => {
+t.test('a caller in the same process has its response by the time a withdrawal resolves', async (t) => {
   const { sim, peer, work } = await setUp(1)
   const withdraw = work.serve('slow', () => new Promise((resolve) => peer.after(300, () => resolve('done'))))
   const answer = work.request('slow').catch(String)
@@ -33,7 +33,7 @@ t.test('a caller in the same process has its answer when a withdrawal resolves',
   t.equal(await answer, 'done')
 })
 
-t.test('a caller that reads no answer does not hold a withdrawal past its grace', async (t) => {
+t.test('a stalled caller does not delay a withdrawal beyond its grace period', async (t) => {
   const { sim, peer, work, others } = await setUp(2)
   const withdraw = work.serve('slow', () => new Promise((resolve) => peer.after(300, () => resolve('done'))))
   await sim.run(500)
@@ -46,7 +46,7 @@ t.test('a caller that reads no answer does not hold a withdrawal past its grace'
   t.strictSame([Math.round(await tookMs), await answer], [500, 'done'])
 })
 
-t.test('the first calls to a worker that stops go to another one', async (t) => {
+t.test("a new caller's calls to a worker that is shutting down go to another worker", async (t) => {
   const { sim, peer, work, others } = await setUp(3)
   for (const each of [work, others[0]]) each.serve('add', (n: number) => n + 1)
   await sim.run(1_000)
@@ -58,7 +58,7 @@ t.test('the first calls to a worker that stops go to another one', async (t) => 
   t.strictSame(await sums, [2, 3, 4, 5])
 })
 
-t.test('a lone worker that has served nothing stops without a timer', async (t) => {
+t.test('an unused worker with no other peers stops without waiting for a timer', async (t) => {
   const { sim, work } = await setUp(1)
   work.serve('echo', String)
   const beganAt = sim.now()
@@ -163,13 +163,13 @@ for (const [name, stop] of Object.entries(explicitStops)) {
     })
   }
 
-  t.test(`${name} stops waiting for a frozen caller when the grace expires`, async (t) => {
+  t.test(`${name} stops waiting for a frozen caller when the grace period expires`, async (t) => {
     const { tookMs } = await stopDuringCalls(stop, freeze, 5)
     t.ok(tookMs < grace + 3_000, `${tookMs} ms`)
   })
 }
 
-t.test('a frozen caller uses up neither a default grace, nor an explicit one for a small response', async (t) => {
+t.test('a frozen caller delays shutdown only briefly with the default grace or a small response', async (t) => {
   for (const { tookMs } of [
     await stopDuringCalls(({ work }) => work.stop(), freeze, 5),
     await stopDuringCalls(({ withdraw }) => withdraw(), freeze, 5),

@@ -66,7 +66,7 @@ async function joining(t: Test, seed: Hosted, options: AppHostOptions = trusting
   return made
 }
 
-t.test('after failed deploys, the last version that ran runs on newcomers and after a restart of all', async (t) => {
+t.test('after failed deploys, joining and restarted peers run the last working version', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   for (const version of [2, 3, 4]) await settled([a], app, await order(t, a, version, broken('no')), isFailed)
@@ -77,7 +77,7 @@ t.test('after failed deploys, the last version that ran runs on newcomers and af
   t.equal(await answerOf(await successor(t, b)), '1')
 })
 
-t.test('an app of the own folder runs again after a failed deploy and a restart', async (t) => {
+t.test('falls back to the local app after a failed deploy and a restart', async (t) => {
   const a = await hosted(t, trusting)
   await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
   await settled([a], app, a.host.run(app), isRunning)
@@ -86,7 +86,7 @@ t.test('an app of the own folder runs again after a failed deploy and a restart'
   t.equal(await answerOf(await successor(t, a)), 'own')
 })
 
-t.test('a worker keeps its version when a later one is deployed for another worker of its folder', async (t) => {
+t.test('a worker keeps its version when another worker in its directory gets a newer one', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   await settled([a], 'zoo/other', await order(t, a, 2, good('2'), 'zoo/other'), isRunning)
@@ -96,7 +96,7 @@ t.test('a worker keeps its version when a later one is deployed for another work
   t.match(again.host.app(app)?.peers[again.peer.name], { state: 'running' })
 })
 
-t.test('a rollback skips the versions that failed, also through a newcomer', async (t) => {
+t.test('a rollback skips failed versions, even when it is sent to a peer that just joined', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   await settled([a], app, await order(t, a, 2, broken('2')), isFailed)
@@ -110,7 +110,7 @@ t.test('a rollback skips the versions that failed, also through a newcomer', asy
   t.strictSame([await answerOf(a), await answerOf(b)], ['1', '1'])
 })
 
-t.test('a deploy through a newcomer gets the next number, also after one that was never started', async (t) => {
+t.test('a peer that just joined assigns the next version number, counting versions that never ran', async (t) => {
   const a = await hosted(t, trusting)
   const source = await tempFolder(t)
   await writeFiles(source, { 'w.js': good('old') })
@@ -121,7 +121,7 @@ t.test('a deploy through a newcomer gets the next number, also after one that wa
   t.match(await deploy(t, b, good('new')), /as version 20260102\n[^]*runs on 2 of 2 peers/)
 })
 
-t.test('a deploy for one peer runs if another receives it, and outlives both', async (t) => {
+t.test('a deploy with --peers 1 runs on the chosen peer, and survives losing it and the receiver', async (t) => {
   const a = await hosted(t, trusting)
   const all = [a, await joining(t, a), await joining(t, a)]
   const ranked = rankPeers(
@@ -136,7 +136,7 @@ t.test('a deploy for one peer runs if another receives it, and outlives both', a
   t.equal(await answerOf(spare), '1')
 })
 
-t.test('an order whose version ended with its peer fails, and the version before runs', async (t) => {
+t.test('reports a failure and runs the previous version if no live peer has the requested one', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   const b = await hosted(t, trusting, [a.peer.name])
@@ -149,7 +149,7 @@ t.test('an order whose version ended with its peer fails, and the version before
   t.match(c.host.app(app)?.peers[c.peer.name], { state: 'failed', error: /no live peer has this version/ })
 })
 
-t.test('an order before the peer has joined keeps the deployed version', async (t) => {
+t.test('calling run() before the peer has joined keeps the deployed version', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   const folder = await tempFolder(t)
@@ -164,7 +164,7 @@ t.test('an order before the peer has joined keeps the deployed version', async (
   t.equal(await answerOf(b), '1')
 })
 
-t.test('starting an app again runs its changed files', async (t) => {
+t.test('starting an app again picks up its changed files', async (t) => {
   const a = await hosted(t)
   const program = `const tag = require('./lib/tag.js'); process.on('message', () => process.send(tag))`
   await writeFiles(a.folder, { 'apps/zoo/w.js': program })
@@ -178,7 +178,7 @@ t.test('starting an app again runs its changed files', async (t) => {
   t.equal(await answerOf(a), 'new')
 })
 
-t.test('the status of a stopped host does not count while its peer lives on', async (t) => {
+t.test('omits the status of a stopped host even though its peer is still running', async (t) => {
   const a = await hosted(t)
   const b = await joining(t, a, {})
   for (const { folder } of [a, b]) await writeFiles(folder, { 'apps/zoo/w.js': good('own') })
@@ -188,7 +188,7 @@ t.test('the status of a stopped host does not count while its peer lives on', as
   await t.resolves(until(() => a.host.app(app)?.peers[b.peer.name] === undefined))
 })
 
-t.test('an order and a status that the peer refuses are published later', async (t) => {
+t.test('retries publishing the desired state and status if the peer rejects the writes', async (t) => {
   const a = await hosted(t)
   const b = await joining(t, a, {})
   await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
@@ -203,7 +203,7 @@ t.test('an order and a status that the peer refuses are published later', async 
 })
 
 for (const { version, commit } of besideReleases) {
-  t.test(`hosts of release ${version} exchange versions with present ones, whichever is chosen`, async (t) => {
+  t.test(`hosts of release ${version} exchange deploys with current hosts in both directions`, async (t) => {
     const lib = join(await releasedPackage(commit), 'dist/lib')
     const old = {
       ...((await import(join(lib, 'index.js'))) as { Telepathine: typeof Telepathine }),
@@ -236,7 +236,7 @@ for (const { version, commit } of besideReleases) {
 }
 
 for (const [name, folder] of Object.entries({ dist: 'dist', src: 'dist/src' })) {
-  t.test(`a deploy warns of the build folder ${folder}, and a failed trial names its remedy`, async (t) => {
+  t.test(`a deploy warns about the build directory ${folder}, and a failed trial suggests --no-trial`, async (t) => {
     const [{ peer }, cwd] = [await hosted(t, trusting), await tempFolder(t)]
     await writeFiles(cwd, { key: keys.privateKey, [`${folder}/index.js`]: broken('no region') })
     const args = [main, 'start', peer.name, `${folder}/index.js`, '--sign', 'key']

@@ -53,7 +53,7 @@ async function stocked(
 
 const never = new AbortController().signal
 
-long('eight peers receive an archive, and the first one sends only two copies', async (t) => {
+long('an archive reaches eight peers although the first one sends only two copies', async (t) => {
   // Long enough that no peer's cooldown expires during the test, even on a busy machine.
   const restMs = 600_000
   const { first, kept, archive } = await stocked(t, 2 << 20, restMs)
@@ -77,7 +77,7 @@ long('eight peers receive an archive, and the first one sends only two copies', 
   for (const each of others) t.ok(each.supply.sentBytes <= 2 * archive.length)
 })
 
-t.test('a peer that joins late receives an archive after the pause of the others', async (t) => {
+t.test("a peer that joins late receives the archive after the source's cooldown", async (t) => {
   const { first, kept } = await stocked(t, 1_000)
   first.supply.open()
   for (let n = 0; n < 5; n++) {
@@ -87,7 +87,7 @@ t.test('a peer that joins late receives an archive after the pause of the others
   }
 })
 
-t.test('an interrupted copy does not count', async (t) => {
+t.test("an interrupted download doesn't count toward the source's copy limit", async (t) => {
   const { first, kept } = await stocked(t, 5 << 20, 1e9)
   first.supply.open()
   const other = await depot(t, [first.name])
@@ -100,7 +100,7 @@ t.test('an interrupted copy does not count', async (t) => {
   t.equal((await other.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
 })
 
-t.test('a peer that sends wrong or incomplete data is skipped', async (t) => {
+t.test('skips peers that send corrupt or incomplete data', async (t) => {
   const { first, kept, archive } = await stocked(t, 1 << 20)
   first.supply.open()
   const liars = [await depot(t, [first.name]), await depot(t, [first.name]), await depot(t, [first.name])] as const
@@ -120,7 +120,7 @@ t.test('a peer that sends wrong or incomplete data is skipped', async (t) => {
   t.ok((await readFile(last.store.archivePath(kept.manifest.sha256))).equals(archive))
 })
 
-t.test('refuses the archive if every peer sends wrong data', async (t) => {
+t.test('rejects the archive if every peer sends corrupt data', async (t) => {
   const { first, kept, archive } = await stocked(t, 1_000)
   const wrong = Buffer.from(archive)
   wrong.writeUInt8(wrong.readUInt8(20) ^ 1, 20)
@@ -132,7 +132,7 @@ t.test('refuses the archive if every peer sends wrong data', async (t) => {
   t.notOk(await other.store.has(kept.manifest.sha256))
 })
 
-t.test('refuses a manifest without a trusted signature', async (t) => {
+t.test('rejects a manifest without a trusted signature', async (t) => {
   const { first, kept } = await stocked(t, 1_000)
   first.supply.open()
   const other = await depot(t, [first.name])
@@ -144,7 +144,7 @@ t.test('refuses a manifest without a trusted signature', async (t) => {
   await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
 })
 
-t.test('an aborted order ends the wait for a peer with the archive', async (t) => {
+t.test('stops waiting for a peer that has the archive when the signal aborts', async (t) => {
   const { work, store } = await depot(t)
   const other = new AbortController()
   const get = new AppDistributor(work, store, clock).get('0'.repeat(64), () => [], other.signal)

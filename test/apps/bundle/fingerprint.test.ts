@@ -5,7 +5,7 @@ import { hasChangedSince } from '../../../lib/apps/bundle/fingerprint.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { writeFiles } from '../fixtures/hosts.js'
 
-t.test('a package that was written in the millisecond of a start has not changed since', async (t) => {
+t.test("treats a package written in the same millisecond as the app's start as unchanged", async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'node_modules/tag/index.js': '' })
   const file = join(folder, 'node_modules/tag/index.js')

@@ -16,14 +16,14 @@ const manifest: Manifest = {
   expires: 1_000,
 }
 
-t.test('accepts a manifest that a deploy key has signed', async (t) => {
+t.test('accepts a manifest signed with a deploy key', async (t) => {
   const trust = new ManifestVerifier([other.publicKey, mine.publicKey], 'blue')
   const signed = signManifest(manifest, mine.privateKey)
   t.strictSame(trust.check(signed, 1_000), manifest)
   t.match(manifestHash(signed), /^[0-9a-f]{64}$/)
 })
 
-t.test('refuses every other manifest', async (t) => {
+t.test('rejects a manifest that is untrusted, modified, expired, malformed or for another cluster', async (t) => {
   const trust = new ManifestVerifier([mine.publicKey], 'blue')
   const signed = signManifest(manifest, mine.privateKey)
   const refused = (value: unknown, message: RegExp, by = trust) => {
@@ -59,7 +59,7 @@ t.test('refuses every other manifest', async (t) => {
   }
 })
 
-t.test('accepts only Ed25519 keys, and does not quote a wrong one', async (t) => {
+t.test("accepts only Ed25519 keys, and doesn't include an invalid key in the error", async (t) => {
   const { publicKey, privateKey } = generateKeyPairSync('rsa', {
     modulusLength: 1_024,
     publicKeyEncoding: { type: 'spki', format: 'pem' },

@@ -31,7 +31,7 @@ async function roundTrip(t: Test, folder: string, unpackIt = unpack) {
   return { packed, to, read: (path: string) => readFile(join(to, path), 'utf8') }
 }
 
-t.test('packs an app with its packages and without secrets', async (t) => {
+t.test('packs an app with its dependencies and excludes secrets', async (t) => {
   const folder = await tempFolder(t)
   await write(folder, {
     'counter.js': 'code',
@@ -59,7 +59,7 @@ t.test('packs an app with its packages and without secrets', async (t) => {
   t.notOk(existsSync(packed.archive))
 })
 
-t.test('packs generated packages, empty folders and declared packages from above, and names the rest', async (t) => {
+t.test('packs generated packages, empty directories and hoisted dependencies, and lists exclusions', async (t) => {
   const root = await tempFolder(t)
   await write(root, {
     'app/w.js': 'code',
@@ -80,7 +80,7 @@ t.test('packs generated packages, empty folders and declared packages from above
   t.strictSame([packed.files, packed.leftOut], [6, ['node_modules/.bin']])
 })
 
-t.test('never ships the signing key, in any file, and keeps other keys', async (t) => {
+t.test('excludes files that contain the signing key in any encoding, but keeps other keys', async (t) => {
   const key = generateKeyPairSync('ed25519').privateKey
   const privateKey = String(key.export({ type: 'pkcs8', format: 'pem' }))
   const other = String(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }))
@@ -121,7 +121,7 @@ t.test('never ships the signing key, in any file, and keeps other keys', async (
   for (const [path, text] of Object.entries(kept)) t.equal(await readFile(join(to, path), 'utf8'), text)
 })
 
-t.test('equal contents make equal archives', async (t) => {
+t.test('produces identical archives for identical contents', async (t) => {
   const hashes = await Promise.all(
     [1, 2].map(async (n) => {
       const folder = await tempFolder(t)
@@ -135,7 +135,7 @@ t.test('equal contents make equal archives', async (t) => {
   t.equal(hashes[0], hashes[1])
 })
 
-t.test('replaces links by their targets', async (t) => {
+t.test('replaces symlinks with their targets', async (t) => {
   const folder = await tempFolder(t)
   const elsewhere = await tempFolder(t)
   await write(elsewhere, { 'index.js': 'linked', 'node_modules/own/index.js': 'own' })
@@ -152,7 +152,7 @@ t.test('replaces links by their targets', async (t) => {
   t.equal(packed.files, 6)
 })
 
-t.test('packages of a pnpm store find each other in the copy, even in a cycle', async (t) => {
+t.test('preserves dependency resolution for packages in a pnpm store, even with cycles', async (t) => {
   const folder = await tempFolder(t)
   const store = 'node_modules/.pnpm'
   await write(folder, {
@@ -192,7 +192,7 @@ const local = [
   `${'ü'.repeat(120)}/${'あ'.repeat(80)}`,
 ]
 
-t.test('packs and unpacks files of any name', { skip: process.platform !== 'linux' }, async (t) => {
+t.test('packs and unpacks files with unusual names', { skip: process.platform !== 'linux' }, async (t) => {
   for (const name of [...portable, ...local]) {
     const folder = await tempFolder(t)
     await write(folder, { 'worker.js': '', [name]: name })
@@ -213,7 +213,7 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
-t.test('an error names the file that cannot be packed', async (t) => {
+t.test("reports which file can't be packed", async (t) => {
   const folder = await tempFolder(t)
   await write(folder, { 'a.js': 'a' })
   await symlink('..', join(folder, 'up'))

@@ -65,7 +65,7 @@ function age(folder: string, hours: number): Promise<void> {
   return utimes(folder, time, time)
 }
 
-t.test('the files of a killed host are removed after a day', async (t) => {
+t.test('removes the files of a killed host after a day', async (t) => {
   const store = await tempFolder(t)
   const { folder, held, kill } = await hostIn(t, store, sources.ours)
   await kill()
@@ -77,7 +77,7 @@ t.test('the files of a killed host are removed after a day', async (t) => {
   t.strictSame(held(), [false, false])
 })
 
-t.test('the files of a host that has called process.exit() are removed at the next start', async (t) => {
+t.test('removes the files of a host that called process.exit() on the next start', async (t) => {
   const store = await tempFolder(t)
   const { held, exit } = await hostIn(t, store, sources.ours)
   await exit()
@@ -88,7 +88,7 @@ t.test('the files of a host that has called process.exit() are removed at the ne
 for (const name of ['short', 'long'.repeat(40)]) {
   const where = `in a folder name of ${name.length} characters`
 
-  t.test(`an idle host of release 1.5.0 keeps its files while it runs, ${where}`, onLinux, async (t) => {
+  t.test(`keeps the files of an idle 1.5.0 host while it is running, ${where}`, onLinux, async (t) => {
     const store = join(await tempFolder(t), name)
     const { folder, held, kill } = await hostIn(t, store, sources.released)
     await age(folder, 25)
@@ -99,7 +99,7 @@ for (const name of ['short', 'long'.repeat(40)]) {
     t.strictSame(held(), [false, false])
   })
 
-  t.test(`a start removes the socket that release 1.5.0 left before a reboot, ${where}`, onLinux, async (t) => {
+  t.test(`removes a socket that release 1.5.0 left before a reboot, ${where}`, onLinux, async (t) => {
     const store = join(await tempFolder(t), name)
     const { folder, kill } = await hostIn(t, store, sources.released)
     await kill()
@@ -110,7 +110,7 @@ for (const name of ['short', 'long'.repeat(40)]) {
   })
 }
 
-t.test('an idle host keeps its files when ours or one of release 1.5.0 starts days later', async (t) => {
+t.test('an idle host keeps its files when a current or 1.5.0 host starts days later', async (t) => {
   const released = await releasedModule<{ Store: typeof VersionStore }>(withSockets, 'apps', 'store.js')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const folder = await tempFolder(t)
@@ -132,7 +132,7 @@ t.test('an idle host keeps its files when ours or one of release 1.5.0 starts da
   await store.close()
 })
 
-t.test('a host of release 1.4.0 and ours each start while the other stores a deploy', async (t) => {
+t.test('a 1.4.0 host and a current host can each start while the other is storing a deploy', async (t) => {
   const { commit } = releases.find(({ version }) => version === '1.4.0')!
   const released = await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)

@@ -9,7 +9,7 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const good: Entry = { path: 'counter.js', body: 'process.on("message", () => {})' }
 
-t.test('unpacks files and folders unchanged', async (t) => {
+t.test('unpacks files and directories unchanged', async (t) => {
   const entries: Entry[] = [
     { path: 'lib/', type: 'Directory', mode: 0o755 },
     { path: 'lib/run.sh', body: '#!/bin/sh\n', mode: 0o4755 },
@@ -45,7 +45,7 @@ const hostile: Readonly<Record<string, readonly Entry[]>> = {
 }
 
 for (const [what, entries] of Object.entries(hostile)) {
-  t.test(`an archive with ${what} is refused and leaves no files`, async (t) => {
+  t.test(`rejects an archive with ${what} and leaves no files behind`, async (t) => {
     const { archive, manifest, to, folder } = await archiveOf(t, tarOf(entries), 2)
     await t.rejects(unpack(archive, to, manifest), { code: 'ERR_DENIED', message: /^the archive was rejected: / })
     t.notOk(existsSync(to))
@@ -54,7 +54,7 @@ for (const [what, entries] of Object.entries(hostile)) {
   })
 }
 
-t.test('refuses an archive whose size or number of files differs from the manifest', async (t) => {
+t.test('rejects an archive whose size or file count differs from the manifest', async (t) => {
   const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
   const { archive, manifest, to } = await archiveOf(t, tar, 2)
   const wrong = [
@@ -70,7 +70,7 @@ t.test('refuses an archive whose size or number of files differs from the manife
 })
 
 t.test(
-  'an archive that is refused within a file leaves no file open',
+  'leaves no file open when it rejects an archive partway through a file',
   { skip: !existsSync('/proc/self/fd') },
   async (t) => {
     const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
@@ -87,7 +87,7 @@ t.test(
   },
 )
 
-t.test('refuses an archive that is compressed twice, cut off or no archive', async (t) => {
+t.test('rejects an archive that is double-compressed, truncated or not a tar file', async (t) => {
   const tar = tarOf([good])
   const twice = await archiveOf(t, tar, 1, gzipSync(gzipSync(tar)))
   await t.rejects(unpack(twice.archive, twice.to, { ...twice.manifest, unpackedBytes: 1e6 }), /must be a plain tar/)

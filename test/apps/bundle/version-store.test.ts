@@ -39,7 +39,7 @@ async function received(store: VersionStore, app: { signed: SignedManifest; arch
   return kept
 }
 
-t.test('a stored version is found after a restart', async (t) => {
+t.test('finds a stored version after a restart', async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
@@ -71,7 +71,7 @@ t.test('keeps only the first of two versions with the same number', async (t) =>
   await t.rejects(store.save(old), { code: 'ERR_DENIED', message: older })
 })
 
-t.test('keeps the last two versions, and older ones while they run', async (t) => {
+t.test('keeps the last two versions, and older ones while they are running', async (t) => {
   const folder = await tempFolder(t)
   const running = new Set<string>()
   const store = await storeIn(folder, (sha256) => running.has(sha256))
@@ -99,7 +99,7 @@ t.test('keeps the last two versions, and older ones while they run', async (t) =
   t.strictSame(await there(), [3, 4])
 })
 
-t.test('opening removes leftovers of a crash, and keeps archives that a manifest names', async (t) => {
+t.test('open() removes files left by a crash, but keeps archives that a manifest references', async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
@@ -124,7 +124,7 @@ t.test('opening removes leftovers of a crash, and keeps archives that a manifest
   t.strictSame(await readdir(join(folder, 'incoming')), [])
 })
 
-t.test('hosts that share a folder start and store the same version at the same time', async (t) => {
+t.test('hosts that share a directory can start and store the same version concurrently', async (t) => {
   const folder = await tempFolder(t)
   for (const version of [1, 2, 3]) {
     const deployed = await app(t, version)
@@ -142,7 +142,7 @@ t.test('hosts that share a folder start and store the same version at the same t
   t.strictSame(await readdir(join(folder, 'hosts')), [])
 })
 
-t.test('a version stays while another host runs it', async (t) => {
+t.test('keeps a version while another host is running it', async (t) => {
   const folder = await tempFolder(t)
   const [slow, fast] = [await storeIn(folder, () => true), await storeIn(folder)]
   const first = await received(fast, await app(t, 1))
@@ -156,7 +156,7 @@ t.test('a version stays while another host runs it', async (t) => {
   await t.rejects(readdir(tree), { code: 'ENOENT' })
 })
 
-t.test('a copy of a store in use opens', async (t) => {
+t.test('opens a copy of a store that is in use', async (t) => {
   const [folder, copy] = [await tempFolder(t), await tempFolder(t)]
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
@@ -166,7 +166,7 @@ t.test('a copy of a store in use opens', async (t) => {
   t.strictSame((await storeIn(copy)).all, [kept])
 })
 
-t.test('a host that was taken for ended claims its versions again, until it closes', async (t) => {
+t.test('a host that was presumed dead renews its version claims until it closes', async (t) => {
   const [folder, deployed] = [await tempFolder(t), await app(t, 1)]
   const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
   t.teardown(() => clock.restore())
@@ -185,7 +185,7 @@ t.test('a host that was taken for ended claims its versions again, until it clos
   t.strictSame([await claims(), await readdir(join(folder, 'hosts')), clock.countTimers()], [[], [], 0])
 })
 
-t.test('an archive that does not match its manifest leaves no files', async (t) => {
+t.test("an archive that doesn't match its manifest leaves no files behind", async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const { signed, archive } = await app(t, 1)

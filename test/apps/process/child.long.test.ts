@@ -78,14 +78,14 @@ const named = `const replies = new Map()
 for (const [name, carrier] of Object.entries(carriers)) {
   // The shim can't detect that tasks share an in-memory queue.
   if (!name.includes('queue')) {
-    t.test(`tasks that share ${name} fail instead of receiving each other's answers`, async (t) => {
+    t.test(`tasks that share ${name} fail instead of receiving each other's responses`, async (t) => {
       const { ask, printed } = await running(t, `${carrier}\n${plain}`)
       t.match(await Promise.all(['a', 'b'].map((id) => ask({ id, size: 2 }))), [uncertain, uncertain])
       t.equal(printed.filter((line) => uncertain.test(line)).length, 1)
     })
   }
 
-  t.test(`tasks that share ${name} are answered by an exported handler`, async (t) => {
+  t.test(`tasks that share ${name} get the right responses from an exported handler`, async (t) => {
     const { ask } = await running(
       t,
       `${carrier}
@@ -97,7 +97,7 @@ for (const [name, carrier] of Object.entries(carriers)) {
     t.strictSame(await Promise.all(['a', 'b', 'c'].map((id) => ask({ id, size: 3 }))), ['a', 'b', 'c'])
   })
 
-  t.test(`tasks that share ${name} are answered one at a time, or by name`, async (t) => {
+  t.test(`tasks that share ${name} get the right responses with concurrency 1 or forTask()`, async (t) => {
     const serial = await running(t, `${carrier}\n${plain}`, { concurrency: 1 })
     for (const id of ['a', 'b', 'c']) t.equal(await serial.ask({ id, size: 1 }), id)
     const { ask, news } = await running(t, `${carrier}\n${named}`)
@@ -106,12 +106,10 @@ for (const [name, carrier] of Object.entries(carriers)) {
   })
 }
 
-t.test(
-  'input of a connection answers the task that opened it, once other writers have answered themselves',
-  async (t) => {
-    const { ask } = await running(
-      t,
-      `const net = require('net')
+t.test('matches socket data to the task that opened the socket once other writers have responded', async (t) => {
+  const { ask } = await running(
+    t,
+    `const net = require('net')
     const server = net.createServer((socket) => socket.pipe(socket))
     let socket
     const ways = {
@@ -120,17 +118,16 @@ t.test(
       publish: () => (socket.write('news'), setTimeout(() => process.send('published'), 50)),
     }
     server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id]()))`,
-    )
-    t.strictSame(await Promise.all([ask('subscribe'), ask('publish')]), ['news', 'published'])
-  },
-)
+  )
+  t.strictSame(await Promise.all([ask('subscribe'), ask('publish')]), ['news', 'published'])
+})
 
 for (const [leftover, code, limitMs] of [
   ['a timer that ends', 'setTimeout(() => {}, 100)', 600_000],
   ['a timer beyond its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
   ['a promise that never settles', 'new Promise(() => {})', 500],
 ] as const) {
-  t.test(`with one task at a time, a queue answers a task that has left ${leftover}`, async (t) => {
+  t.test(`with concurrency 1, a queue can respond to a task that left behind ${leftover}`, async (t) => {
     const { ask } = await running(
       t,
       `const queue = []
@@ -142,7 +139,7 @@ for (const [leftover, code, limitMs] of [
   })
 }
 
-t.test('with one task at a time, a single message during a slow first task is news', async (t) => {
+t.test('with concurrency 1, an unrelated message during a slow first task is broadcast', async (t) => {
   const { ask, news } = await running(
     t,
     `let isBegun = false
@@ -156,7 +153,7 @@ t.test('with one task at a time, a single message during a slow first task is ne
   t.strictSame([await ask('a', { deadline: Date.now() + 600_000 }), news], ['a', ['status']])
 })
 
-t.test('a loop that awaits messages answers one task at a time, and fails several with the remedy', async (t) => {
+t.test('a for await message loop works with concurrency 1, and fails concurrent tasks with a hint', async (t) => {
   const program = `import { on } from 'node:events'
     for await (const [id] of on(process, 'message')) process.send(await id)`
   const serial = await running(t, program, { concurrency: 1 }, 'w.mjs')
@@ -165,7 +162,7 @@ t.test('a loop that awaits messages answers one task at a time, and fails severa
   t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
 
-t.test('with one task at a time, the late answer of a thread is not given to the next task', async (t) => {
+t.test("with concurrency 1, a thread's late response isn't delivered to the next task", async (t) => {
   const code = `const port = require('worker_threads').parentPort
     port.on('message', ({ id, ms }) => setTimeout(() => port.postMessage(id), ms))`
   const { ask, printed } = await running(
@@ -187,7 +184,7 @@ t.test('with one task at a time, the late answer of a thread is not given to the
   t.equal(await ask({ id: 'c', ms: 100 }), 'c')
 })
 
-t.test('tasks with operations of their own are answered beside news and an ignored task', async (t) => {
+t.test('matches responses from independent async operations, despite broadcasts and an ignored task', async (t) => {
   const { ask, news } = await running(
     t,
     `const { Worker } = require('worker_threads')
@@ -235,7 +232,7 @@ t.test('tasks with operations of their own are answered beside news and an ignor
   await round(3)
 })
 
-t.test('answers beside an ignored task arrive although timers and connections are left', async (t) => {
+t.test('delivers responses that leave timers or connections open while another task is ignored', async (t) => {
   const { ask } = await running(
     t,
     `const net = require('net')
@@ -258,7 +255,7 @@ t.test('answers beside an ignored task arrive although timers and connections ar
   t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
 })
 
-t.test('streams beside an ignored task arrive whole', async (t) => {
+t.test('delivers complete streams while another task is ignored', async (t) => {
   const { ask } = await running(
     t,
     `process.on('message', (id) => {
@@ -277,7 +274,7 @@ t.test('streams beside an ignored task arrive whole', async (t) => {
 })
 
 for (const concurrency of [1, 32]) {
-  t.test(`timers send news after their task, and never as an answer, with concurrency ${concurrency}`, async (t) => {
+  t.test(`with concurrency ${concurrency}, broadcasts messages from timers that outlive their task`, async (t) => {
     const { ask, news } = await running(
       t,
       `const tick = { n: 0 }
@@ -298,7 +295,7 @@ for (const concurrency of [1, 32]) {
   })
 }
 
-t.test('a named stream ends by name, and explicit news answers no task', async (t) => {
+t.test("a forTask() stream ends with reply.end(), and send.news() isn't treated as a response", async (t) => {
   const { ask, news } = await running(
     t,
     `const replies = []
@@ -312,7 +309,7 @@ t.test('a named stream ends by name, and explicit news answers no task', async (
   t.strictSame(news, ['begun', 'begun'])
 })
 
-t.test('news that is under way arrives before the app stops', async (t) => {
+t.test('delivers in-flight broadcasts before the app stops', async (t) => {
   const { runner, news } = await running(
     t,
     `
@@ -324,7 +321,7 @@ t.test('news that is under way arrives before the app stops', async (t) => {
   t.equal(news.length, 5_000)
 })
 
-t.test('an app that computes ends with its killed peer, and so do its children', async (t) => {
+t.test('a CPU-bound app and its child processes exit when the peer is killed', async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, {
     'zoo/w.cjs': `const child = require('child_process').spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'])
@@ -338,7 +335,7 @@ t.test('an app that computes ends with its killed peer, and so do its children',
   await t.resolves(until(() => !pids.some(isAlive)))
 })
 
-t.test('a returned stream arrives whole or fails, and a generator gives its first value', async (t) => {
+t.test("a non-streaming call fails on a multi-chunk stream, but gets a generator's first value", async (t) => {
   const { ask } = await running(
     t,
     `const { Readable, Stream } = require('stream')
@@ -362,7 +359,7 @@ t.test('a returned stream arrives whole or fails, and a generator gives its firs
   t.equal(await ask(['generator', 'a', 'b']), 'a')
 })
 
-t.test('a returned object with pipe and on is a value unless it is readable', async (t) => {
+t.test('treats a returned object with pipe() and on() as a plain value unless it is readable', async (t) => {
   const { ask } = await running(
     t,
     `const { Readable, Writable } = require('stream')
@@ -375,7 +372,7 @@ t.test('a returned object with pipe and on is a value unless it is readable', as
   for (const kind of ['writable', 'other']) t.equal(await ask(kind), kind)
 })
 
-t.test('a listener for SIGTERM can wait for an unreferenced timer', async (t) => {
+t.test("a SIGTERM listener can wait for an unref'd timer", async (t) => {
   const { runner, printed } = await running(
     t,
     `process.on('message', () => {})
@@ -385,7 +382,7 @@ t.test('a listener for SIGTERM can wait for an unreferenced timer', async (t) =>
   await t.resolves(until(() => printed.includes('saved')))
 })
 
-t.test('a declared function of any form is the handler', async (t) => {
+t.test('uses a declared handler even if it is frozen and has three parameters', async (t) => {
   const program =
     "export default Object.freeze(function main(a, b, c) { return a }); export const telepathine = 'handler'"
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(1), 1)
@@ -404,7 +401,7 @@ const polite = `const code = \`process.on('SIGTERM', () => {}); setInterval(() =
   process.on('message', () => {})
   process.on('SIGTERM', () => process.on('exit', () => console.log('app saved')))`
 
-t.test('an app that ends by itself in a stop runs its exit listeners, and its child keeps its grace', async (t) => {
+t.test('an app that exits during shutdown runs its exit listeners, and its child gets the grace period', async (t) => {
   const { runner, printed } = await running(t, polite)
   await until(() => printed.length > 0)
   await runner.stop()
@@ -412,7 +409,7 @@ t.test('an app that ends by itself in a stop runs its exit listeners, and its ch
   t.strictSame(printed.slice(1), ['app saved', 'child saved'])
 })
 
-t.test('the child of an app that ends by itself does not outlive a killed peer', async (t) => {
+t.test("the child process of an app that exits normally doesn't outlive a killed peer", async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'zoo/w.cjs': polite })
   const peer = await peerWithApp(t, folder)

@@ -53,7 +53,7 @@ async function atWork(t: Test, program: string) {
 
 const good = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
 
-t.test('a job that throws fails alone, and others repeat without losing an attempt', async (t) => {
+t.test('only the job that throws fails, and the others are retried without using an attempt', async (t) => {
   const { work, host, folder, beginnings } = await atWork(
     t,
     `
@@ -76,7 +76,7 @@ t.test('a job that throws fails alone, and others repeat without losing an attem
   for (const n of good) t.equal(await beginnings(n), 2, String(n))
 })
 
-t.test('after an unexplained crash the jobs run one by one until one repeats it', async (t) => {
+t.test('after an unexplained crash, jobs run one at a time until one reproduces it', async (t) => {
   const { work, host, beginnings, processOf } = await atWork(
     t,
     `
@@ -99,7 +99,7 @@ t.test('after an unexplained crash the jobs run one by one until one repeats it'
   t.equal(await processOf(9, 2), await processOf(10, 2), 'those that are cleared do')
 })
 
-t.test('a job returns to the queue without losing an attempt when its host stops', async (t) => {
+t.test('requeues a job without using an attempt when its host stops', async (t) => {
   const { work, host, newHost, folder } = await atWork(
     t,
     `
@@ -121,7 +121,7 @@ t.test('a job returns to the queue without losing an attempt when its host stops
   t.equal(await work.outcome(token), 'long')
 })
 
-t.test('suspects run beside other jobs if an app can run only once', async (t) => {
+t.test("retries suspect jobs in the main process if the app can't run as two processes", async (t) => {
   const { work, host, beginnings } = await atWork(
     t,
     `
@@ -139,7 +139,7 @@ t.test('suspects run beside other jobs if an app can run only once', async (t) =
   t.strictSame(await Promise.all(['a', 'b'].map(beginnings)), [2, 2])
 })
 
-t.test('jobs of a process that is replaced as stuck keep their attempts', async (t) => {
+t.test("jobs don't use an attempt when their stuck process is replaced", async (t) => {
   const { peer, work, host, folder, beginnings } = await atWork(
     t,
     `

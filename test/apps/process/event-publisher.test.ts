@@ -4,7 +4,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { clock } from '../fixtures/clock.js'
 
-t.test('reports the number of messages that the peer refuses, with the reason', async (t) => {
+t.test('reports how many broadcasts the peer rejected, and why', async (t) => {
   const printed: string[] = []
   const peer = new Telepathine(0, [], { maxValueBytes: 2_048 })
   const news = new AppEventPublisher(peer, clock, (app, line) => printed.push(`${app} ${line}`))

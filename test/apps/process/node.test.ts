@@ -8,11 +8,11 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const app = (serialization: string): AppSpec => ({ name: 'a/b', config: { serialization } }) as AppSpec
 
-t.test('a peer on Node.js runs apps with its own program', async (t) => {
+t.test('a peer on Node.js runs apps with its own executable', async (t) => {
   t.equal(findNode(app('advanced')), process.execPath)
 })
 
-t.test('a peer on Bun takes the Node.js on the PATH, or names what is missing', async (t) => {
+t.test('a peer on Bun uses the Node.js on the PATH, and throws if there is none', async (t) => {
   pretendRuntime(t, 'bun')
   const node = isWindows ? 'node.exe' : 'node'
   const home = t.testdir({

@@ -55,7 +55,7 @@ for (const [name, printed, expected] of cases) {
   })
 }
 
-t.test('truncates a line of a gigabyte, and continues with the next', async (t) => {
+t.test('truncates a 1 GiB line and continues with the next one', async (t) => {
   const { lines, write } = printedOf()
   await write(...Array<Buffer>(1_024).fill(Buffer.alloc(2 ** 20, 'x')), '\nnext\n')
   t.strictSame(lines, [full + mark, 'next'])
@@ -78,13 +78,13 @@ t.test('forwards the last line of a destroyed stream', async (t) => {
   t.strictSame(lines, ['last'])
 })
 
-t.test('long lines have the same rate limit as short ones', async (t) => {
+t.test('applies the same rate limit to long and short lines', async (t) => {
   const { lines, write } = printedOf()
   await write(`${full}y\n`.repeat(101))
   t.equal(lines.filter((line) => line === full + mark).length, 100)
 })
 
-t.test('limits the lines a second', async (t) => {
+t.test('limits the number of lines per second', async (t) => {
   const { lines, clock, write } = printedOf()
   await write('x\n'.repeat(5_000))
   t.equal(lines.length, 101)
@@ -94,7 +94,7 @@ t.test('limits the lines a second', async (t) => {
   t.equal(lines.at(-1), 'again')
 })
 
-t.test('allows a number of events in each second', async (t) => {
+t.test('RateLimit allows a fixed number of events per second', async (t) => {
   const rate = new RateLimit(2)
   t.strictSame(
     [0, 1, 999, 1_000, 1_001, 1_002].map((now) => rate.tryAcquire(now)),

@@ -27,7 +27,7 @@ function withoutPauses(t: Test) {
 
 const locking = (then: string) => `require('fs').writeFileSync('../app.lock', '', { flag: 'wx' }); ${then}`
 
-t.test('an app that is down starts once a long lock conflict has ended', async (t) => {
+t.test('a failed app starts once a long-held lock is released', async (t) => {
   const { pauses, rounds } = withoutPauses(t)
   const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
   await writeFiles(folder, { 'app.lock': '' })
@@ -46,7 +46,7 @@ t.test('an app that is down starts once a long lock conflict has ended', async (
   t.equal(pauses[0], 500, 'the next order starts with a short pause')
 })
 
-t.test('an app that is down starts once its port is free', async (t) => {
+t.test('a failed app starts once its port is free', async (t) => {
   const third = createServer().listen(0, '127.0.0.1')
   await once(third, 'listening')
   const { port } = third.address() as AddressInfo
@@ -59,7 +59,7 @@ t.test('an app that is down starts once its port is free', async (t) => {
   t.match(await ask(), { tag: '1' })
 })
 
-t.test('a version that turns out to be broken after a lock conflict is not retried', async (t) => {
+t.test('stops retrying a version that turns out to be broken after a lock conflict', async (t) => {
   const { rounds } = withoutPauses(t)
   const { slot, stands, standings, folder } = await slotFor(t, { 1: locking('throw new Error("bad")') })
   await writeFiles(folder, { 'app.lock': '' })
@@ -72,7 +72,7 @@ t.test('a version that turns out to be broken after a lock conflict is not retri
   t.equal(standings.length, count)
 })
 
-t.test('a rollback after a lock conflict is not interrupted by retries', async (t) => {
+t.test("retries don't interrupt the fallback version after a lock conflict", async (t) => {
   const { rounds } = withoutPauses(t)
   const { slot, ask, folder, owner } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
   owner.catalog.ran = () => [{ hash: '1', version: 1 }]

@@ -18,13 +18,13 @@ for (const [form, program, file] of [
   ['a module that has work left', `let by; setTimeout(() => (by = 2), 100); module.exports = (n) => by * n`, 'w.cjs'],
   ['exports.default', `exports.__esModule = true; exports.default = ${double}`, 'w.cjs'],
 ] as const) {
-  t.test(`a handler in ${form} answers calls and streams`, async (t) => {
+  t.test(`a handler in ${form} serves calls and streams`, async (t) => {
     const { ask } = await running(t, program, {}, file)
     t.strictSame(await Promise.all([ask(1), ask(2, { streams: true })]), [2, [4]])
   })
 }
 
-t.test('a handler runs without patches, and its errors fail only their task', async (t) => {
+t.test('a handler runs without monkey patches, and an error fails only its own task', async (t) => {
   const { ask, runner } = await running(
     t,
     `const { write } = require('net').Socket.prototype
@@ -46,7 +46,7 @@ t.test('a handler runs without patches, and its errors fail only their task', as
   t.equal(runner.pid, pid)
 })
 
-t.test('a generator streams at the pace of its caller, and ends when the caller is gone', async (t) => {
+t.test('a generator streams with backpressure, and is closed when the caller aborts', async (t) => {
   const { ask, runner, printed } = await running(
     t,
     `let count = 0
@@ -85,7 +85,7 @@ for (const [when, wait] of [
   ['after an import', `setTimeout(() => import('./late.mjs'), 100)`],
   ['when it has nothing else to do', `process.once('beforeExit', () => setTimeout(start, 100))`],
 ]) {
-  t.test(`a module that exports a function and listens ${when} answers by its listener`, async (t) => {
+  t.test(`uses the listener of a module that exports a function and listens ${when}`, async (t) => {
     const others = { 'node_modules/kit/index.js': listen, 'late.mjs': listen }
     const program = `const start = () => require('kit'); module.exports = async (input, context) => 'export'; ${wait}`
     const { ask, runner } = await running(t, program, {}, 'w.cjs', others)
@@ -97,13 +97,13 @@ for (const [form, program, file] of [
   ['an ES module', `export default ${double}; export const telepathine = 'handler'`, 'w.mjs'],
   ['CommonJS', `module.exports = ${double}; module.exports.telepathine = 'handler'`, 'w.cjs'],
 ] as const) {
-  t.test(`a handler that ${form} declares serves beside open handles and a listener`, async (t) => {
+  t.test(`uses a handler declared in ${form} despite open handles and a message listener`, async (t) => {
     const { ask } = await running(t, `setInterval(() => {}, 1000); ${listen}; ${program}`, {}, file)
     t.equal(await ask(1), 2)
   })
 }
 
-t.test('a program that has listened once ends, and its export gets no task', async (t) => {
+t.test('restarts a program that exits after a once() listener, and never calls its export', async (t) => {
   const program = `module.exports = (n) => 'export'; process.once('message', () => process.send('listener'))`
   const { ask, runner } = await running(t, program)
   const { pid } = runner
@@ -112,7 +112,7 @@ t.test('a program that has listened once ends, and its export gets no task', asy
   t.equal(await ask(0), 'listener')
 })
 
-t.test('an export beside an open handle gets no tasks, and a notice names the declaration', async (t) => {
+t.test('an undeclared export gets no tasks while a handle is open, and a notice explains the fix', async (t) => {
   const { runner, printed } = await running(t, `setInterval(() => {}, 1000); exports.default = function work(n) {}`)
   t.notOk(runner.acceptsTasks)
   t.match([runner.notice, ...printed], [/telepathine = 'handler'/, /telepathine = 'handler'/])
@@ -124,12 +124,12 @@ for (const [what, program, message] of [
   ['a class', 'module.exports = class { constructor(options) {} }', /exit code 0\)/],
   ['a function, with an exit code', `module.exports = ${double}; process.exitCode = 3`, /exit code 3\)/],
 ] as const) {
-  t.test(`a program that exports ${what} and gives up its start has failed`, async (t) => {
+  t.test(`fails to start a program that exports ${what} and then exits`, async (t) => {
     await t.rejects(running(t, program), { code: 'ERR_DRAINING', message })
   })
 }
 
-t.test('an app with a thread counts as outdated, because its modules are not known', async (t) => {
+t.test("treats an app that starts a thread as outdated, because the thread's modules are unknown", async (t) => {
   const { ask, runner } = await running(
     t,
     `module.exports = () => void new (require('worker_threads').Worker)('', { eval: true })`,
@@ -139,14 +139,14 @@ t.test('an app with a thread counts as outdated, because its modules are not kno
   t.ok(await runner.isOutdated())
 })
 
-t.test('a listener receives tasks only after its module has finished', async (t) => {
+t.test('a listener receives tasks only after its module has finished loading', async (t) => {
   const program = `let state = 'early'
     process.on('message', () => process.send(state))
     state = await new Promise((resolve) => setTimeout(resolve, 300, 'connected'))`
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(0), 'connected')
 })
 
-t.test('a listener beside an endless top level receives tasks with a hint, and at once after a crash', async (t) => {
+t.test('a listener gets tasks despite an endless top-level await, and without delay after a crash', async (t) => {
   // The clock runs 100 times faster in the first process, and is frozen in the second.
   const program = `const now = performance.now.bind(performance)
     const fs = await import('node:fs')
@@ -171,7 +171,7 @@ t.test('a module that awaits its messages at the top level receives them', async
   t.strictSame([await ask('a'), await ask('b')], ['a', 'b'])
 })
 
-t.test('a task that is cancelled during a slow start does not replace the process', async (t) => {
+t.test("cancelling a task during a slow start doesn't restart the process", async (t) => {
   const { ask, runner } = await running(
     t,
     `setInterval(() => {}, 1000)
@@ -198,7 +198,7 @@ for (const [form, program] of [
   ['a handler', 'module.exports = block'],
   ['a listener', "process.on('message', async (file) => process.send(await block(file)))"],
 ]) {
-  t.test(`an answer of ${form} does not wait for later tasks that block`, async (t) => {
+  t.test(`the response from ${form} isn't delayed by later tasks that block`, async (t) => {
     const [{ ask }, folder] = [await running(t, `${blocking}\n${program}`), await tempFolder(t)]
     await ask(folder)
     const files = ['a', 'b', 'c'].map((name) => join(folder, name))
@@ -210,7 +210,7 @@ for (const [form, program] of [
   })
 }
 
-t.test('a handler does not run the backlog that was cancelled while it blocked', async (t) => {
+t.test('a handler skips queued tasks that were cancelled while it was blocked', async (t) => {
   const [{ ask }, folder] = [await running(t, `${blocking}\nmodule.exports = block`), await tempFolder(t)]
   await ask(folder)
   const first = ask(join(folder, 'free'))
@@ -233,7 +233,7 @@ for (const [form, program] of [
   ['a listener', "process.on('message', async (task) => process.send(await run(task)))"],
 ]) {
   for (const bytes of [0, 2_000_000]) {
-    t.test(`${form} skips cancelled tasks of ${bytes} bytes at any position in line`, async (t) => {
+    t.test(`${form} skips cancelled tasks of ${bytes} bytes at any position in the queue`, async (t) => {
       const [{ ask }, folder] = [await running(t, `${announcing}\n${program}`), await tempFolder(t)]
       const gone = new AbortController()
       const send = (name: string, signal?: AbortSignal) =>

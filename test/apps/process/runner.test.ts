@@ -42,7 +42,7 @@ const task = (more: object = {}) => ({
   ...more,
 })
 
-t.test('assigns a hundred answers to their tasks', async (t) => {
+t.test('matches 100 concurrent responses to their tasks', async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
   const answers = await Promise.all(
@@ -64,7 +64,7 @@ t.test('sends and receives large messages', async (t) => {
   t.equal(answer.text.length, text.length)
 })
 
-t.test('a stream is in order, and ends by a call, a pause or an abort', async (t) => {
+t.test('streams chunks in order until end() is called, the stream goes idle or the caller aborts', async (t) => {
   const { runner, news } = await zoo(t, 'stream', { idleMS: 100 })
   await runner.start()
   // Uses fake timers, because on a busy machine the app could stall for longer than `idleMS`.
@@ -105,23 +105,26 @@ t.test('the app sees that a task was cancelled', async (t) => {
 })
 
 for (const how of ['crash', 'reject'] as const) {
-  t.test(`a task that makes the app ${how} fails with its error, others are lost, and the app restarts`, async (t) => {
-    const { runner, states } = await zoo(t, 'echo')
-    await runner.start()
-    const other = runner.run({ never: true }, task())
-    const bad = runner.run({ [how]: 'this' }, task())
-    await t.rejects(bad, { name: how === 'crash' ? 'RangeError' : 'TypeError', message: 'cannot do this' })
-    await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo exited.*exit code 1.*cannot do this/s })
-    t.match(await runner.run({ n: 1 }, task()), { n: 1 }, 'a task that comes meanwhile waits')
-    t.strictSame(
-      states.map(([state]) => state),
-      ['starting', 'running', 'waiting', 'starting', 'running'],
-    )
-    await until(() => true)
-  })
+  t.test(
+    `a task that makes the app ${how} fails with its error, other tasks are lost, and the app restarts`,
+    async (t) => {
+      const { runner, states } = await zoo(t, 'echo')
+      await runner.start()
+      const other = runner.run({ never: true }, task())
+      const bad = runner.run({ [how]: 'this' }, task())
+      await t.rejects(bad, { name: how === 'crash' ? 'RangeError' : 'TypeError', message: 'cannot do this' })
+      await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo exited.*exit code 1.*cannot do this/s })
+      t.match(await runner.run({ n: 1 }, task()), { n: 1 }, 'a task that comes meanwhile waits')
+      t.strictSame(
+        states.map(([state]) => state),
+        ['starting', 'running', 'waiting', 'starting', 'running'],
+      )
+      await until(() => true)
+    },
+  )
 }
 
-t.test('an app that exits or is killed loses its tasks', async (t) => {
+t.test('fails running tasks when the app exits or is killed', async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
   await t.rejects(runner.run({ exit: 3 }, task()), { code: 'ERR_PEER_LOST', message: /exit code 3/ })
@@ -132,14 +135,14 @@ t.test('an app that exits or is killed loses its tasks', async (t) => {
   await t.rejects(never, { code: 'ERR_PEER_LOST', message: isWindows ? /exit code 1/ : /signal SIGKILL/ })
 })
 
-t.test('a failed start rejects with the error of the app', async (t) => {
+t.test("start() rejects with the app's error if the app fails to start", async (t) => {
   const { runner, states } = await zoo(t, 'broken')
   await t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /exit code 1: SyntaxError: does not even start/ })
   t.match(states.at(-1), ['failed', /does not even start/])
   await t.rejects(runner.run({}, task()), { code: 'ERR_DRAINING' })
 })
 
-t.test('a slow failure is not taken for a start', async (t) => {
+t.test("doesn't treat an app that is slow to fail as started", async (t) => {
   const { runner } = await zoo(t, 'broken')
   const clock = useFakeTimers({ toFake: ['setTimeout'] })
   const started = t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /does not even start/ })
@@ -149,7 +152,7 @@ t.test('a slow failure is not taken for a start', async (t) => {
   await started
 })
 
-t.test('an ES module that fails late in loading has not started', async (t) => {
+t.test('start() rejects if an ES module throws late during loading', async (t) => {
   const { runner, states } = await zoo(t, 'late')
   await t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /fails late/ })
   t.strictSame(
@@ -158,13 +161,13 @@ t.test('an ES module that fails late in loading has not started', async (t) => {
   )
 })
 
-t.test('an app that neither listens nor sends starts', async (t) => {
+t.test('starts an app that neither listens for nor sends messages', async (t) => {
   const { runner } = await zoo(t, 'quiet')
   await runner.start()
   t.equal(runner.state, 'running')
 })
 
-t.test('stopping an app ends its child processes', async (t) => {
+t.test('stopping an app terminates its child processes', async (t) => {
   const { runner, states } = await zoo(t, 'parent')
   await runner.start()
   const { pid, child } = (await runner.run({}, task())) as { pid: number; child: number }
@@ -180,7 +183,7 @@ t.test('stopping an app ends its child processes', async (t) => {
   t.match(states.at(-1), ['stopped'])
 })
 
-t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: isWindows }, async (t) => {
+t.test("sending SIGTERM or SIGINT to the app doesn't interrupt its tasks", { skip: isWindows }, async (t) => {
   for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     const { runner } = await zoo(t, 'echo')
     await runner.start()
@@ -193,7 +196,7 @@ t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: isWindows }
   }
 })
 
-t.test('a task that cannot be serialized fails without harm to the app', async (t) => {
+t.test("a task that can't be serialized fails without affecting the app", async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
   const { pid } = (await runner.run({}, task())) as { pid: number }
@@ -212,7 +215,7 @@ t.test('an app receives only allowed environment variables', async (t) => {
   t.equal(env['PATH'], process.env['PATH'])
 })
 
-t.test('an app that loses its context answers correctly with one task at a time', async (t) => {
+t.test('an app that loses its async context responds correctly with concurrency 1', async (t) => {
   const { runner, news } = await zoo(t, 'lost', { concurrency: 1 })
   await runner.start()
   t.strictSame(await runner.run('a', task()), { task: 'a' })
@@ -225,13 +228,13 @@ t.test('an app that loses its context answers correctly with one task at a time'
   t.strictSame(news, [], 'an answer is no news')
 })
 
-t.test('processes that an app forks exchange messages with the app alone', async (t) => {
+t.test('a process forked by an app exchanges messages only with the app', async (t) => {
   const { runner } = await zoo(t, 'forks', { concurrency: 1 })
   await runner.start()
   t.match(await runner.run(7, task()), { n: 7, square: 49, args: [/^--max-old-space-size/] })
 })
 
-long('an app that is stuck after a cancelled task is replaced, which is no crash', async (t) => {
+long('replaces an app that is stuck after a cancelled task, without reporting a crash', async (t) => {
   const { runner, states, printed } = await zoo(t, 'odd')
   await runner.start()
   const { pid } = (await runner.run({}, task())) as { pid: number }
@@ -253,7 +256,7 @@ long('an app that is stuck after a cancelled task is replaced, which is no crash
   )
 })
 
-t.test('with one task at a time, a late answer to a cancelled task is dropped', async (t) => {
+t.test('with concurrency 1, drops a late response to a cancelled task', async (t) => {
   const { runner, news, printed } = await zoo(t, 'slow', { concurrency: 1 })
   await runner.start()
   for (const ms of [50, 600_000]) {
@@ -268,7 +271,7 @@ t.test('with one task at a time, a late answer to a cancelled task is dropped', 
 })
 
 t.test(
-  'an app that exceeds its memory outside the heap is ended',
+  'kills and restarts an app whose off-heap memory exceeds the limit',
   { skip: process.platform !== 'linux' },
   async (t) => {
     const { runner, states } = await zoo(t, 'odd', { memoryMB: 16 })
@@ -290,7 +293,7 @@ t.test('forwards long lines from stdout and stderr, and searches only their star
   t.notOk(runner.isResourceInUse)
 })
 
-long('limits the length of a line, and passes on a burst of news', async (t) => {
+long('truncates a long line and forwards a burst of broadcasts', async (t) => {
   const { runner, printed, news } = await zoo(t, 'odd')
   await runner.start()
   await runner.run({ prints: 64 }, task())
@@ -306,7 +309,7 @@ long('limits the length of a line, and passes on a burst of news', async (t) => 
   t.equal(news.length, 300)
 })
 
-long('a process that stays stuck is replaced although it holds another task', async (t) => {
+long('replaces a process that stays stuck, even if it has another task', async (t) => {
   const { runner, printed } = await zoo(t, 'odd')
   await runner.start()
   const gone = new AbortController()

@@ -14,7 +14,7 @@ t.jobs = 3
 
 const linuxOnly = { skip: process.platform !== 'linux' }
 
-t.test('a version that fails before it listens does not end the old one', async (t) => {
+t.test('keeps the old version running if the new one fails before it listens', async (t) => {
   const late = 'setTimeout(() => { throw new Error("no database") }, 2500)'
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: late })
   const good = order({ hash: '1' })
@@ -26,7 +26,7 @@ t.test('a version that fails before it listens does not end the old one', async 
   t.match(await ask(), { tag: '1' })
 })
 
-t.test('a version that never takes tasks ends the old one after the time for the hand-over', async (t) => {
+t.test('a version that never accepts tasks replaces the old one after the handoff timeout', async (t) => {
   let waits = 0
   const hasty = Object.create(clock, {
     after: { value: (ms: number, run: () => void) => clock.after(ms === handoffTimeoutMs ? ++waits : ms, run) },
@@ -75,17 +75,20 @@ for (const [kind, file, program, error] of [
   })
 }
 
-t.test('a peer without the old version refuses an idle handler only if the order replaces a worker', async (t) => {
-  const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
-  slot.applyCommand(order({ hash: '2', replacesWorker: true }), { isChosen: true })
-  await stands(({ state }) => state === 'running' || state === 'failed')
-  t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
-  const want = order({ hash: '2' })
-  slot.applyCommand(want, { isChosen: true })
-  await stands(running(want))
-})
+t.test(
+  "without the old version, a peer rejects a handler that isn't ready only if replacesWorker is set",
+  async (t) => {
+    const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
+    slot.applyCommand(order({ hash: '2', replacesWorker: true }), { isChosen: true })
+    await stands(({ state }) => state === 'running' || state === 'failed')
+    t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
+    const want = order({ hash: '2' })
+    slot.applyCommand(want, { isChosen: true })
+    await stands(running(want))
+  },
+)
 
-t.test('an order replaces a worker unless the app was stopped before', async (t) => {
+t.test('run() sets replacesWorker only if the app is already running as a worker', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/w.cjs': echo('1') })
   const start = async () => {
@@ -97,7 +100,7 @@ t.test('an order replaces a worker unless the app was stopped before', async (t)
   t.equal(await start(), undefined)
 })
 
-t.test('an app that listens on a port is replaced', async (t) => {
+t.test('replaces an app with a version that listens on the same port', async (t) => {
   const probe = createServer().listen(0, '127.0.0.1')
   await once(probe, 'listening')
   const { port } = probe.address() as AddressInfo
@@ -112,7 +115,7 @@ t.test('an app that listens on a port is replaced', async (t) => {
   }
 })
 
-t.test('a version whose port a third program holds leaves the old one running', linuxOnly, async (t) => {
+t.test("keeps the old version running if another program holds the new version's port", linuxOnly, async (t) => {
   const third = createServer().listen(0, '127.0.0.1')
   t.teardown(() => third.close())
   await once(third, 'listening')
@@ -131,7 +134,7 @@ t.test('a version whose port a third program holds leaves the old one running', 
   }
 })
 
-t.test('the status of an app names an export that gets no tasks', async (t) => {
+t.test("the app's status includes a notice about an export that gets no tasks", async (t) => {
   const { slot, stands } = await slotFor(t, { 1: 'module.exports = (n) => n; setInterval(() => {}, 1000)' })
   const want = order({ hash: '1' })
   slot.applyCommand(want, { isChosen: true })
@@ -140,7 +143,7 @@ t.test('the status of an app names an export that gets no tasks', async (t) => {
 })
 
 for (const type of ['commonjs', 'module']) {
-  t.test(`a process of type ${type} is replaced only if a package above its folder has changed`, async (t) => {
+  t.test(`restarts a ${type} app only if a package in a parent directory has changed`, async (t) => {
     const head = type === 'module' ? "import tag from 'tag/index.js'" : "const tag = require('tag')"
     const program = `${head}; process.on('message', () => process.send({ tag, pid: process.pid }))`
     const { slot, stands, ask, folder } = await slotFor(t, { own: program })
@@ -164,7 +167,7 @@ for (const type of ['commonjs', 'module']) {
   })
 }
 
-t.test('a process is replaced when a link to its modules has moved', async (t) => {
+t.test('restarts an app when a symlink to its modules points to a new target', async (t) => {
   const { slot, stands, ask, folder } = await slotFor(t, { own: "module.exports = require('../current/tag.js')" })
   await writeFiles(folder, { 'a/tag.js': 'module.exports = () => ({ tag: "a" })' })
   await writeFiles(folder, { 'b/tag.js': 'module.exports = () => ({ tag: "b" })' })

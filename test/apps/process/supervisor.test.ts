@@ -2,7 +2,7 @@ import t from 'tap'
 import { writeFiles } from '../fixtures/hosts.js'
 import { echo, order, running, slotFor } from '../fixtures/slots.js'
 
-t.test('follows the last of several orders', async (t) => {
+t.test('applies only the latest of several desired states', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1'), 2: echo('2'), 3: echo('3') })
   const wants = ['1', '2', '3'].map((hash) => order({ hash, version: Number(hash) }))
   for (const want of wants) slot.applyCommand(want, { isChosen: true })
@@ -21,7 +21,7 @@ t.test('follows the last of several orders', async (t) => {
   t.equal(await ask(), undefined)
 })
 
-t.test('the state of an old version is never published for a new order', async (t) => {
+t.test("never reports the old version's status as the result of a new deploy", async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1'), 2: 'throw new Error("bad")' })
   const good = order({ hash: '1' })
   slot.applyCommand(good, { isChosen: true })
@@ -42,7 +42,7 @@ t.test('the state of an old version is never published for a new order', async (
   t.notOk(standings.some(running(bad)))
 })
 
-t.test('another order ends the wait for a turn', async (t) => {
+t.test("a new desired state aborts the wait for the peer's turn in a rollout", async (t) => {
   const aborted: string[] = []
   const { slot, stands, ask } = await slotFor(
     t,
@@ -68,7 +68,7 @@ t.test('another order ends the wait for a turn', async (t) => {
   t.match(await ask(), { tag: '2' })
 })
 
-t.test('repeats a failed start of an app that ran before', async (t) => {
+t.test('retries a failed start if the app has run before', async (t) => {
   const program = `if (!require('node:fs').existsSync('ready')) throw new Error('not ready'); ${echo('1')}`
   const { slot, stands, ask, folder } = await slotFor(t, { 1: program }, { isProven: () => true })
   const want = order({ hash: '1' })
@@ -79,7 +79,7 @@ t.test('repeats a failed start of an app that ran before', async (t) => {
   t.match(await ask(), { tag: '1' })
 })
 
-t.test('repeating an order changes nothing, and a peer that is no longer chosen stops', async (t) => {
+t.test('ignores a duplicate desired state, and stops the app when the peer is no longer chosen', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1') })
   const want = order({ hash: '1' })
   slot.applyCommand(want, { isChosen: true })

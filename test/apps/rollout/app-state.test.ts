@@ -16,7 +16,7 @@ const want = (peers?: number): Want => {
 }
 const hosts = Array.from({ length: 20 }, (_, n) => `10.0.0.${n}:1`)
 
-t.test('every peer chooses the same peers', async (t) => {
+t.test('chooses the same peers regardless of their order in the list', async (t) => {
   t.strictSame(selectPeers('a/b', want(), hosts), hosts)
   t.strictSame(selectPeers('a/b', want(30), hosts), hosts)
   const chosen = selectPeers('a/b', want(5), hosts)
@@ -25,7 +25,7 @@ t.test('every peer chooses the same peers', async (t) => {
   t.notSame(selectPeers('a/c', want(5), hosts), chosen)
 })
 
-t.test('a peer that joins or leaves changes few choices', async (t) => {
+t.test('changes at most one chosen peer when a peer joins or leaves', async (t) => {
   const chosen = selectPeers('a/b', want(5), hosts)
   const without = selectPeers(
     'a/b',
@@ -37,12 +37,12 @@ t.test('a peer that joins or leaves changes few choices', async (t) => {
   t.ok(more.filter((peer) => chosen.includes(peer)).length >= 4)
 })
 
-t.test('every peer ranks the peers in the same way', async (t) => {
+t.test('ranks peers consistently regardless of their order in the list', async (t) => {
   t.strictSame(rankPeers('a/b', hosts), rankPeers('a/b', hosts.toReversed()))
   t.strictSame(rankPeers('a/b', hosts).slice(0, 5), selectPeers('a/b', want(5), hosts))
 })
 
-t.test('the later of two orders wins, regardless of the clocks', async (t) => {
+t.test('the later of two desired states wins, even with clock skew', async (t) => {
   const first = want()
   const second = { ...first, ...createCommandStamp(first, now - 60_000) }
   t.ok(isNewerCommand(second, first), 'given by one whose clock is behind')
@@ -56,7 +56,7 @@ t.test('the later of two orders wins, regardless of the clocks', async (t) => {
   t.ok(isNewerCommand(b, a) && !isNewerCommand(a, b), 'of two at once it is the same one for all')
 })
 
-t.test('ignores malformed orders and statuses', async (t) => {
+t.test('ignores malformed desired states and statuses', async (t) => {
   const { order, at } = createCommandStamp(undefined, now)
   t.strictSame(parseDesiredState({ run: true, order, at, more: 1 }, now), { ...want(), order, at })
   for (const value of [
@@ -78,7 +78,7 @@ t.test('ignores malformed orders and statuses', async (t) => {
   for (const value of none) t.equal(parseStatus(value), undefined)
 })
 
-t.test('reads the app from the key of an order', async (t) => {
+t.test('parses the app name from the key of a desired state', async (t) => {
   t.equal(appNameFromKey('apps:want:zoo/echo'), 'zoo/echo')
   for (const key of ['apps:want:', 'apps:want:../x', 'apps:at:zoo/echo', 'zoo/echo'])
     t.equal(appNameFromKey(key), undefined)

@@ -10,7 +10,7 @@ const want = (before?: Want): Want => {
   return { run: true, ...createCommandStamp(before, now), peers: undefined, hash: undefined, version: undefined }
 }
 
-t.test('stores the latest order of each app across restarts', async (t) => {
+t.test("persists each app's latest desired state across restarts", async (t) => {
   const folder = await tempFolder(t)
   const orders = new CommandStore(join(folder, 'orders.json'))
   await orders.load(now)
@@ -37,7 +37,7 @@ t.test('stores the latest order of each app across restarts', async (t) => {
   )
 })
 
-t.test('ignores a damaged file and invalid entries', async (t) => {
+t.test('ignores a corrupt file and invalid entries', async (t) => {
   const file = join(await tempFolder(t), 'orders.json')
   for (const text of ['', '{', 'null', '7', '{"a":1}', '[null,7,{}]', '[{"app":"../x","want":{}}]']) {
     await writeFile(file, text)
@@ -53,7 +53,7 @@ t.test('ignores a damaged file and invalid entries', async (t) => {
   t.equal(orders.all.get('zoo/echo')?.isProven, false)
 })
 
-t.test('continues without a writable disk', async (t) => {
+t.test("warns and continues if the file can't be written", async (t) => {
   const orders = new CommandStore(join(await tempFolder(t), 'nowhere', 'orders.json'))
   await orders.load(now)
   const warned = new Promise((resolve) => process.once('warning', resolve))

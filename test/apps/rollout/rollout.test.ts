@@ -27,7 +27,7 @@ t.test('no other peer starts a version that failed on the first one', async (t) 
   t.strictSame(turn('a', { a: failed }), { kind: 'first' }, 'it may try again itself')
 })
 
-t.test('the next peer tries first if one cannot start the version at all', async (t) => {
+t.test("the next peer tries the version if the first one can't attempt it", async (t) => {
   const unable = at('failed', { error: 'takes no code' })
   t.strictSame(turn('b', { a: unable }), { kind: 'first' })
   t.strictSame(turn('c', { a: unable }), { kind: 'wait' })

@@ -15,7 +15,7 @@ function judge(heard: number[], startedAt = 25_000, joinedAt = startedAt + 500) 
   return { differences, gaps: model.counts['gaps of newcomers'] }
 }
 
-t.test('a newcomer may skip events that expired before it had joined, and the model counts that', async (t) => {
+t.test('the model allows and counts gaps for events that expired before a peer joined', async (t) => {
   t.strictSame(judge([4, 5, 6]), { differences: 0, gaps: 0 })
   t.strictSame(judge([4, 6, 7]), { differences: 0, gaps: 1 })
 })
@@ -30,7 +30,7 @@ const faults = {
 }
 
 for (const [fault, judged] of Object.entries(faults)) {
-  t.test(`the model finds a newcomer that ${fault}`, async (t) => {
+  t.test(`the model flags a joining peer that ${fault}`, async (t) => {
     t.strictSame(judged, { differences: 1, gaps: 0 })
   })
 }

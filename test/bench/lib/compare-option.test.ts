@@ -1,7 +1,7 @@
 import t from 'tap'
 import { compareOption } from '../../../bench/lib/compare-option.js'
 
-t.test('the order alternates, and alternatives are compared with the runs that use the option', async (t) => {
+t.test('alternates the run order, and compares alternatives with the runs that use the option', async (t) => {
   const order: boolean[] = []
   async function measure(withOption: boolean) {
     order.push(withOption)

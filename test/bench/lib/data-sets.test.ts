@@ -11,7 +11,7 @@ t.test('manifests have the same shuffled order in every run', async (t) => {
   t.notSame(keys, keys.toSorted())
 })
 
-t.test('a repeated list reaches the size with distinct keys, and its copies are a whole list apart', async (t) => {
+t.test('repeats a list in order, with unique keys, until it reaches the requested size', async (t) => {
   const entries = repeatToSize(manifests, 3e6)
   const bytesOf = (count: number) => Buffer.byteLength(entries.slice(0, count).map(toJsonLine).join(''))
   t.ok(bytesOf(entries.length - 1) < 3e6 && bytesOf(entries.length) >= 3e6)
@@ -19,6 +19,6 @@ t.test('a repeated list reaches the size with distinct keys, and its copies are 
   t.ok(entries.every(([, value], i) => value === manifests[i % manifests.length][1]))
 })
 
-t.test('a list is rejected if it is short enough to repeat within a chunk', async (t) => {
+t.test('rejects a list that is short enough to repeat within a chunk', async (t) => {
   t.throws(() => repeatToSize([['a', 1]], 1e6), { message: 'the list must have at least 262144 bytes, got 4' })
 })

@@ -5,7 +5,7 @@ import { freshEachRound, runInterleaved } from '../../../bench/lib/interleave.js
 const all = { includesSystem: () => true }
 const failing = freshEachRound<'ms'>(() => Promise.reject(new Error('too slow\n    at a stack')))
 
-t.test('the wanted sides alternate, and a warm-up does not count', async (t) => {
+t.test('alternates between the selected systems, and discards warm-up rounds', async (t) => {
   const order: SystemName[] = []
   const side = (name: SystemName) => freshEachRound(async () => ({ ms: order.push(name) }))
   const starters = { ours: side('ours'), redis: side('redis'), nats: side('nats') }
@@ -17,7 +17,7 @@ t.test('the wanted sides alternate, and a warm-up does not count', async (t) => 
   t.match(columns('ms'), { ours: { min: 4, max: 5, count: 2 }, rivals: { redis: { min: 3, max: 6, count: 2 } } })
 })
 
-t.test('a rival that fails costs no other side its figures, and its processes end', async (t) => {
+t.test('a failing alternative has its processes stopped and does not affect other results', async (t) => {
   let ended = 0
   const redis = async () => ({ ...(await failing()), processes: [{ end: async () => void ended++ }] })
   const steady = freshEachRound(async () => ({ ms: 1 }))
@@ -27,6 +27,6 @@ t.test('a rival that fails costs no other side its figures, and its processes en
   t.strictSame([ours?.count, rivals.nats?.count, Object.keys(rivals), ended], [3, 3, ['nats'], 1])
 })
 
-t.test('a failure of this library rejects', async (t) => {
+t.test('rejects if the benchmark of telepathine itself fails', async (t) => {
   await t.rejects(runInterleaved(all, { ours: failing }, { rounds: 1 }), /too slow/)
 })

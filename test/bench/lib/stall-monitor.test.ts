@@ -4,21 +4,21 @@ import { longestStall } from '../../../bench/lib/stall-monitor.js'
 
 const span = (startTime: number, duration: number, cpuMs = NaN) => ({ startTime, duration, cpuMs })
 
-t.test('a long pause is subtracted with its CPU time, wherever the thread waited for a core', async (t) => {
+t.test('subtracts the CPU time of a long GC pause, regardless of when the thread was descheduled', async (t) => {
   t.equal(longestStall([span(0, 300, 230)], [span(10, 200, 200)]), 30)
   t.equal(longestStall([span(0, 300, 230)], [span(10, 240, 170)]), 60)
 })
 
-t.test('a short pause is subtracted by its share of the rest', async (t) => {
+t.test('subtracts a short GC pause in proportion to the remaining CPU time', async (t) => {
   t.equal(longestStall([span(0, 240, 220)], [span(5, 10), span(20, 200, 200)]), 15)
 })
 
-t.test('a pause counts only for the turn in which it lies', async (t) => {
+t.test('subtracts a GC pause only from the event loop iteration that contains it', async (t) => {
   const pauses = [span(0, 50, 50), span(110, 40, 40), span(170, 25, 25), span(300, 50, 50)]
   t.equal(longestStall([span(100, 60, 60), span(200, 70, 70)], pauses), 70)
 })
 
-t.test('the CPU time at a moment lies between two readings, or is unknown', async (t) => {
+t.test('interpolates CPU time between two readings, and returns NaN outside their range', async (t) => {
   const readings = [10, 14, 18].map((at, i) => ({ at, cpuMs: i * i }))
   t.strictSame(
     [5, 12, 18, 20].map((at) => cpuMsAt(readings, at)),

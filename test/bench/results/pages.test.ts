@@ -20,7 +20,7 @@ const results: Results = {
 }
 const readme = 'before\n<!-- figures: written by npm run bench -->\nold\n<!-- end of figures -->\nafter'
 
-t.test('both pages show wins, losses and failures', async (t) => {
+t.test('the results page and the README both show wins, losses and failures', async (t) => {
   for (const page of [renderResultsPage(results), updateReadmeFigures(readme, results)]) {
     t.match(page, '| 300/s | NATS: 100/s | telepathine, 3× |')
     t.match(page, '| 300 ms | Redis (no persistence): 100 ms | **Redis (no persistence), 3×** |')
@@ -52,7 +52,7 @@ function pageAt(ms: number): string {
   return renderResultsPage(Object.fromEntries(all))
 }
 
-t.test('each lost row appears under its topic, which states its setup and trade-off once', async (t) => {
+t.test('each losing row appears under its topic, with its setup and trade-off stated once', async (t) => {
   const sections = pageAt(3).split(/^## /m)
   for (const { id, topic, label, setup, tradeOff } of rows) {
     const section = sections.find((each) => each.startsWith(`${topics[topic]}\n`)) ?? ''
@@ -65,14 +65,14 @@ t.test('wins and ties show no trade-off', async (t) => {
   for (const page of [pageAt(1), pageAt(2)]) for (const { id, tradeOff } of rows) t.notMatch(page, tradeOff, id)
 })
 
-t.test('the method has the load, and names rows of another commit', async (t) => {
+t.test('the page reports the machine load, and the commit that each row was measured on', async (t) => {
   t.match(renderResultsPage(results), '| 2026-01-02 03:04 | 0.4 | 1%, 2% |')
   t.match(renderResultsPage(results), '- All rows: commit abc; two cores.')
   const mixed = renderResultsPage({ ...results, locks: { ...origin, commit: 'def', failure: 'it crashed' } })
   t.match(mixed, '- `events`, `store-get`: commit abc; two cores.\n- `locks`: commit def; two cores.')
 })
 
-t.test('the figures replace only the text between the marks of README.md', async (t) => {
+t.test('updating README.md replaces only the text between its markers', async (t) => {
   t.match(updateReadmeFigures(readme, results), /^before\n<!-- figures.*-->\n\| [^]*\n<!-- end of figures -->\nafter$/)
   t.notMatch(updateReadmeFigures(readme, results), 'old')
   t.throws(() => updateReadmeFigures('no marks', results), /must have the marks/)

@@ -42,7 +42,7 @@ function leadsSomewhere(from: string, link: string): boolean {
   return anchor === '' || (pages.get(target) ?? read(target)).includes(` id="${anchor}"`)
 }
 
-t.test('each link of the pages, the sidebar and the search leads to a file and anchor of the site', async (t) => {
+t.test('every link in the pages, sidebar and search index points to an existing file and anchor', async (t) => {
   const inPages = [...pages].flatMap(([file, html]) =>
     [...html.matchAll(/<\w+(?: [^>]*?)? (?:href|src)="([^"]*)"/g)]
       .filter(([tag]) => !/^<a [^]*href="https?:/.test(tag))
@@ -60,7 +60,7 @@ t.test('each link of the pages, the sidebar and the search leads to a file and a
     t.notOk(leadsSomewhere('index.html', sample), `catches ${sample}`)
 })
 
-t.test('each guide has its title, its anchors and one place in the sidebar', async (t) => {
+t.test('each guide keeps its title and anchors, and appears once in the sidebar', async (t) => {
   t.strictSame(
     sidebar.slice(0, 3).map(({ text }) => text),
     ['Start here', 'Features', 'More features'],
@@ -82,7 +82,7 @@ t.test('each guide has its title, its anchors and one place in the sidebar', asy
   t.match(pages.get('docs/events.html'), 'href="../interfaces/telepathine.SayOptions.html"', 'a link to the API')
 })
 
-t.test('in Chromium', withoutChromium, async (t) => {
+t.test('the site works in Chromium', withoutChromium, async (t) => {
   const types: Record<string, string> = { '.html': 'text/html', '.css': 'text/css', '.svg': 'image/svg+xml' }
   // GitHub Pages serves a project under a path with the project's name.
   const server = createServer(({ url = '' }, response) => {
@@ -99,7 +99,7 @@ t.test('in Chromium', withoutChromium, async (t) => {
   const page = await browser.newPage({ viewport: { width: 360, height: 700 } })
   const found = complaints(page, origin)
 
-  await t.test('each guide fits a phone, and each diagram is a picture', async (t) => {
+  await t.test('each guide fits a phone screen, and each diagram is rendered', async (t) => {
     let diagrams = 0
     for (const path of ['README.md', 'ALGORITHM.md', 'ARCHITECTURE.md', ...guides.map(({ path }) => path)]) {
       await page.goto(`${origin}/project/${path.replace('README', 'index').replace(/md$/, 'html')}`)
@@ -113,23 +113,20 @@ t.test('in Chromium', withoutChromium, async (t) => {
     t.ok(diagrams >= 6)
   })
 
-  await t.test(
-    'the first results of the search have the section or name, also one with a colon or hyphens',
-    async (t) => {
-      await page.click('#tsd-search-trigger')
-      const wanted = {
-        'service discovery': 'docs/shared.html#service-discovery',
-        'who is online': 'docs/shared.html#counting-online-users',
-        getRemoteKeys: 'classes/telepathine.Telepathine.html#getremotekeys',
-        'key:expired': 'docs/state.html#mirroring-keys',
-        '--legacy': 'docs/migrating.html#differences-from-disruptor',
-      }
-      for (const [query, url] of Object.entries(wanted)) {
-        await page.fill('#tsd-search-input', query)
-        await t.resolves(page.locator(`#tsd-search-results li:nth-child(-n + 5) a[href$="${url}"]`).waitFor(), query)
-      }
-    },
-  )
+  await t.test('search ranks a section or name in the top five, even with a colon or hyphens', async (t) => {
+    await page.click('#tsd-search-trigger')
+    const wanted = {
+      'service discovery': 'docs/shared.html#service-discovery',
+      'who is online': 'docs/shared.html#counting-online-users',
+      getRemoteKeys: 'classes/telepathine.Telepathine.html#getremotekeys',
+      'key:expired': 'docs/state.html#mirroring-keys',
+      '--legacy': 'docs/migrating.html#differences-from-disruptor',
+    }
+    for (const [query, url] of Object.entries(wanted)) {
+      await page.fill('#tsd-search-input', query)
+      await t.resolves(page.locator(`#tsd-search-results li:nth-child(-n + 5) a[href$="${url}"]`).waitFor(), query)
+    }
+  })
 
   await t.test('common queries find their page in the top three', async (t) => {
     const wanted = {

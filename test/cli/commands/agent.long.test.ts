@@ -39,7 +39,7 @@ async function shell(t: Test, seed: string, ...typed: string[]): Promise<Script>
 t.jobs = 2
 t.setTimeout(fileMs)
 
-t.test('the example of the original runs with its files in JavaScript, and its requests as they stand', async (t) => {
+t.test('runs the original Nanite example with JavaScript actors and unmodified requests', async (t) => {
   // The equivalent of Ruby's `class Mock < Nanite::Actor … end` and `Nanite::Dispatcher.register(Mock.new)`.
   const path = await folder(t, {
     'actors/mock.js': `
@@ -74,7 +74,7 @@ export class Whataver extends Nanite.Actor {
   t.match(stdout, `{ '${up.name}': 43 }`)
 })
 
-t.test('the shell takes JavaScript, shows the agents, and survives what makes no sense', async (t) => {
+t.test('the mapper shell evaluates JavaScript, lists agents, and survives a syntax error', async (t) => {
   const path = await folder(t, {
     'package.json': '{ "type": "module" }',
     'actors/rack_worker.js': `
@@ -105,7 +105,7 @@ export default class extends Nanite.Actor {
   t.match(stdout, `[ [ 'web', 'fast' ] ]`)
 })
 
-t.test('the commands exit although a timer runs, and with 1 after a loss', async (t) => {
+t.test('agent and mapper exit despite an active timer, with code 1 if a push was lost', async (t) => {
   const path = await folder(t, {
     'actors/slow.js': `
       setInterval(() => {}, 1000)
@@ -132,7 +132,7 @@ t.test('the commands exit although a timer runs, and with 1 after a loss', async
   t.match([await script.ended, script.stderr], [1, /lost pushes: 1/])
 })
 
-t.test('an agent joins by a seed, and leaves on SIGTERM with what runs done', async (t) => {
+t.test('an agent joins through a seed, and finishes its running requests on SIGTERM', async (t) => {
   const files = {
     'actors/slow.js': `
 exports.Slow = class Slow extends Nanite.Actor {
@@ -162,7 +162,7 @@ exports.Slow = class Slow extends Nanite.Actor {
   t.match(mapper.stdout, `{ '${first.up.name}': { '${first.up.name}': 'done' } }`)
 })
 
-t.test('what cannot be run says so in one line', async (t) => {
+t.test('agent and mapper report a startup error in one line', async (t) => {
   const empty = await folder(t, { 'actors/none.js': 'export const a = 1\n' })
   await Promise.all(
     (

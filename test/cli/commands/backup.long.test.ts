@@ -25,7 +25,7 @@ async function working(t: Test, queue: Queue): Promise<Dispatcher> {
   return work
 }
 
-t.test('copies a queue while jobs are stored and done; the copy has all that was there', async (t) => {
+t.test('a backup of a busy queue contains every job that was enqueued before it started', async (t) => {
   const folder = join(t.testdir(), 'queue')
   const work = await working(t, await openQueue(`file:${folder}`))
   work.serve('held', () => new Promise(() => undefined), { durable: true })
@@ -60,7 +60,7 @@ t.test('copies a queue while jobs are stored and done; the copy has all that was
   t.strictSame(readdirSync(t.testdirName).toSorted(), ['one', 'queue', 'three', 'two'])
 })
 
-t.test('overwrites no file, and creates no queue when the source is missing', async (t) => {
+t.test('never overwrites files, and does not create a queue if the source is missing', async (t) => {
   const folder = t.testdir()
   const [queue, full] = [join(folder, 'queue'), join(folder, 'full')]
   await (await openQueue(`file:${queue}`)).close()

@@ -18,7 +18,7 @@ t.test('bash completes commands and options', async (t) => {
   t.strictSame(complete('help', 'sta'), ['start'])
 })
 
-t.test('zsh gets a script with every command', async (t) => {
+t.test('zsh completes commands and options', async (t) => {
   const { code, stdout } = await telepathine(t, ['completion', 'zsh'])
   t.equal(code, 0)
   t.match(stdout, /^#compdef telepathine/)

@@ -6,7 +6,7 @@ import { telepathine } from '../fixtures/run.js'
 
 t.setTimeout(fileMs)
 
-t.test('keys are listed in pages, and a state is printed and deleted', async (t) => {
+t.test("lists entity keys in pages, and prints and deletes an entity's state", async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   const run = (...args: string[]) =>
     telepathine(t, ['entities', peer.name, 'note', ...args], { TELEPATHINE_TOKEN: 'long-secret' })

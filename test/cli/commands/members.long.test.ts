@@ -5,7 +5,7 @@ import { until } from '../../fixtures/until.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.test('a problem shows in the metrics of its peer, and in members and top of another', async (t) => {
+t.test("a peer's problem appears in its metrics, and in members and top on another peer", async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const quiet = await new Telepathine(0, [a.name]).start().joined()

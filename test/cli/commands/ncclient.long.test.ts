@@ -14,7 +14,7 @@ async function shell(t: Test, server: NCServer, ...lines: string[]) {
   return { code: await script.ended, stdout: script.stdout, stderr: script.stderr }
 }
 
-t.test('it shows the configuration and who is connected', async (t) => {
+t.test('prints the configuration and the connected clients', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' } })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const config = await shell(t, server, 'showconfig()')
@@ -26,7 +26,7 @@ t.test('it shows the configuration and who is connected', async (t) => {
   t.match(client, { uuid: one.agent.uuid, pid: process.pid })
 })
 
-t.test('it reloads the configuration, by both names; a bad one changes nothing', async (t) => {
+t.test('reloadconfig and its alias reload the configuration, unless it is invalid', async (t) => {
   const server = await serve(t, { A: {} })
   const { config, socketdir } = server
   const [good, bad] = [join(socketdir, 'good.json'), join(socketdir, 'bad.json')]
@@ -38,7 +38,7 @@ t.test('it reloads the configuration, by both names; a bad one changes nothing',
   t.match(Object.keys(server.config.channels), ['control', 'B'])
 })
 
-t.test('what is typed is not evaluated', async (t) => {
+t.test('does not evaluate its input as JavaScript', async (t) => {
   const server = await serve(t, {})
   const tried = [
     'process.exit(7)',
@@ -57,7 +57,7 @@ t.test('what is typed is not evaluated', async (t) => {
   t.equal(stdout, names.map((name) => ` - ${name}\n`).join(''))
 })
 
-t.test('without a server it says so', async (t) => {
+t.test('reports an error if no server is listening', async (t) => {
   const server = await serve(t, {})
   await server.stop()
   t.match(await shell(t, server, 'showconfig()'), {

@@ -24,7 +24,7 @@ async function configured(t: Test) {
   return { path, socketdir, write }
 }
 
-t.test('it serves until it is asked to stop, and says what', async (t) => {
+t.test('prints its channels, and serves them until SIGTERM', async (t) => {
   const { path, socketdir } = await configured(t)
   const script = command(t, path)
   const line = `channels control, A in ${socketdir}; no network`
@@ -40,7 +40,7 @@ t.test('it serves until it is asked to stop, and says what', async (t) => {
   t.equal(script.stderr, '')
 })
 
-t.test('it exits although a timer runs', async (t) => {
+t.test('exits on SIGTERM despite an active timer', async (t) => {
   const { path } = await configured(t)
   const loader = [...transpiled, '--import', 'data:text/javascript,setInterval(() => {}, 1000)']
   const script = new Script(t, 'lib/cli/main.ts', ['ncserver', path], {}, [], loader)
@@ -49,7 +49,7 @@ t.test('it exits although a timer runs', async (t) => {
   t.equal(await script.ended, 0)
 })
 
-t.test('it exits with 1 if an agent has not read its messages', async (t) => {
+t.test('exits with code 1 if an agent has unread messages', async (t) => {
   const { path, socketdir } = await configured(t)
   const script = command(t, path)
   t.ok(await script.prints((lines) => lines.length === 1))
@@ -72,7 +72,7 @@ t.test('it exits with 1 if an agent has not read its messages', async (t) => {
   t.match(script.stderr, /^telepathine: up to \d+ messages were lost/)
 })
 
-t.test('it exits with 1 if another server has not confirmed its messages', async (t) => {
+t.test('exits with code 1 if another server has not confirmed its messages', async (t) => {
   const start = async (seeds: string[]) => {
     const socketdir = await socketFolder(t)
     const path = join(socketdir, 'config.json')
@@ -94,7 +94,7 @@ t.test('it exits with 1 if another server has not confirmed its messages', async
   t.match(script.stderr, /did not confirm its last writes/)
 })
 
-t.test('SIGHUP reads the configuration again; a bad one changes nothing', async (t) => {
+t.test('reloads the configuration on SIGHUP, unless it is invalid', async (t) => {
   const { path, write } = await configured(t)
   const script = command(t, path)
   t.ok(await script.prints((lines) => lines.length === 1))
@@ -110,7 +110,7 @@ t.test('SIGHUP reads the configuration again; a bad one changes nothing', async 
   t.equal(await script.ended, 0)
 })
 
-t.test('a configuration that is none is one line and exit code 1', async (t) => {
+t.test('reports a malformed config file in one line, and exits with code 1', async (t) => {
   const { path } = await configured(t)
   await writeFile(path, '{ "channels": { "control": {}, } "addr" }')
   const script = command(t, path)

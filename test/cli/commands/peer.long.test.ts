@@ -23,7 +23,7 @@ async function folder(t: Test): Promise<string> {
   return path
 }
 
-t.test('a peer says how to reach it, joins, and leaves in order', async (t) => {
+t.test('a peer prints its address, joins the cluster, and shuts down gracefully', async (t) => {
   const other = await served(t)
   const port = await freePorts(1)
   const name = `127.0.0.1:${port}`
@@ -42,7 +42,7 @@ t.test('a peer says how to reach it, joins, and leaves in order', async (t) => {
   t.ok(existsSync(join(data, `127.0.0.1-${port}`, 'snapshot.json')))
 })
 
-t.test('the commands take seeds as one string with commas, and none as an empty one', async (t) => {
+t.test('peer and mapper accept comma-separated seeds, and ignore an empty string', async (t) => {
   const [a, b] = [await served(t), await served(t)]
   const data = await folder(t)
   const peer = new Script(t, 'lib/cli/main.ts', ['peer', ':0', '', `${a.name},${b.name}`, '--no-apps', '--data', data])
@@ -53,7 +53,7 @@ t.test('the commands take seeds as one string with commas, and none as an empty 
   t.equal(c.livePeers().length, 2, mapper.stderr)
 })
 
-t.test('a peer whose port is taken says so in one line', async (t) => {
+t.test('a peer reports in one line that its port is in use', async (t) => {
   const other = await served(t)
   const { code, stdout, stderr } = await telepathine(t, ['peer', other.name, '--data', await folder(t)])
   t.match(stderr, /^telepathine: [^\n]*EADDRINUSE[^\n]*\n$/)
@@ -61,7 +61,7 @@ t.test('a peer whose port is taken says so in one line', async (t) => {
   t.equal(code, 1)
 })
 
-t.test('a peer that cannot have its queue or its keys ends before others see it', async (t) => {
+t.test('a peer with an invalid queue or deploy key exits before it joins the cluster', async (t) => {
   const data = await folder(t)
   await writeFile(join(data, 'file'), 'no key')
   const queue = `file:${data}/file`
@@ -79,7 +79,7 @@ t.test('a peer that cannot have its queue or its keys ends before others see it'
   t.strictSame(seen, [])
 })
 
-t.test('a peer that is still starting ends at the first signal', async (t) => {
+t.test('a peer that is still starting exits on the first signal', async (t) => {
   // This broker accepts the connection but never responds.
   const broker = createServer().listen(0, '127.0.0.1')
   await once(broker, 'listening')
@@ -93,7 +93,7 @@ t.test('a peer that is still starting ends at the first signal', async (t) => {
   t.equal(await script.ended, 0)
 })
 
-t.test('SIGTERM lets tasks finish that run here or were given through the peer', async (t) => {
+t.test('on SIGTERM, a peer finishes the tasks that it is running or forwarding', async (t) => {
   const data = await folder(t)
   await writeFiles(data, {
     'apps/zoo/slow.js': `process.on('message', (name) => {
@@ -138,7 +138,7 @@ t.test('rejects a peer with another key, and both peers report it', async (t) =>
   t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common( \(and \d+ more\))?$/m)
 })
 
-t.test('commands read and write what a peer knows', async (t) => {
+t.test("get, set, keys and members read and write a peer's state", async (t) => {
   const peer = await served(t, { http: { token: 'long-secret' } })
   const { name } = peer
   const run = async (...args: string[]) => telepathine(t, args, { TELEPATHINE_TOKEN: 'long-secret' })
@@ -203,30 +203,33 @@ for (const [setting, flags, env, expectedShares] of [
   ['TELEPATHINE_COUNTER_HANDOFF', [], { TELEPATHINE_COUNTER_HANDOFF: 'true' }, [1, 1, 1]],
   ['neither the flag nor the variable', [], {}, [1, 2, 3]],
 ] as const) {
-  t.test(`with ${setting}, a restarted peer ${expectedShares[2] === 1 ? 'reuses its' : 'adds a'} share`, async (t) => {
-    const data = await folder(t)
-    const first = await freePorts(2)
-    const [seed, restarted] = [{ port: first }, { port: first + 1 }]
-    async function start(peer: { port: number }, ...seeds: string[]): Promise<Script> {
-      const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
-      const script = new Script(t, 'lib/cli/main.ts', args, env)
-      t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
-      // The API also accepts increments before the peer has joined, and those create a new share.
-      await until(async () => (await ask(peer, '/readyz')).status === 200)
-      return script
-    }
+  t.test(
+    `with ${setting}, a restarted peer ${expectedShares[2] === 1 ? 'reuses its' : 'adds a'} counter share`,
+    async (t) => {
+      const data = await folder(t)
+      const first = await freePorts(2)
+      const [seed, restarted] = [{ port: first }, { port: first + 1 }]
+      async function start(peer: { port: number }, ...seeds: string[]): Promise<Script> {
+        const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
+        const script = new Script(t, 'lib/cli/main.ts', args, env)
+        t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
+        // The API also accepts increments before the peer has joined, and those create a new share.
+        await until(async () => (await ask(peer, '/readyz')).status === 200)
+        return script
+      }
 
-    await start(seed)
-    for (const [restarts, shares] of expectedShares.entries()) {
-      const script = await start(restarted, `:${seed.port}`)
-      const counter = { name: 'visits', value: 5 * (restarts + 1) }
-      t.strictSame((await ask(restarted, '/counters/visits', { method: 'POST', json: 5 })).json, counter)
-      script.child.kill('SIGTERM')
-      t.strictSame([await script.ended, script.stderr], [0, ''])
-      t.strictSame((await ask(seed, '/counters')).json, { counters: [counter] })
-      t.equal(await counterShares(seed), shares, `shares after ${restarts} restarts`)
-    }
-  })
+      await start(seed)
+      for (const [restarts, shares] of expectedShares.entries()) {
+        const script = await start(restarted, `:${seed.port}`)
+        const counter = { name: 'visits', value: 5 * (restarts + 1) }
+        t.strictSame((await ask(restarted, '/counters/visits', { method: 'POST', json: 5 })).json, counter)
+        script.child.kill('SIGTERM')
+        t.strictSame([await script.ended, script.stderr], [0, ''])
+        t.strictSame((await ask(seed, '/counters')).json, { counters: [counter] })
+        t.equal(await counterShares(seed), shares, `shares after ${restarts} restarts`)
+      }
+    },
+  )
 }
 
 for (const [flags, env, seedOption, isCompressed] of [
@@ -251,7 +254,7 @@ for (const [flags, env, seedOption, isCompressed] of [
   })
 }
 
-t.test('what is said and set can be followed', async (t) => {
+t.test('hear and know stream events and key changes', async (t) => {
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
   const know = new Script(t, 'lib/cli/main.ts', ['know', peer.name, '--json'])
@@ -272,7 +275,7 @@ t.test('what is said and set can be followed', async (t) => {
   t.equal(await know.ended, 0, 'Ctrl-C is how it ends')
 })
 
-t.test('a command whose peer is not there says so, and one that follows it too', async (t) => {
+t.test('a command reports an error if its peer is unreachable or stops mid-stream', async (t) => {
   const port = await freePorts(1)
   const { code, stderr } = await telepathine(t, ['members', `:${port}`])
   t.equal(code, 1)
@@ -287,7 +290,7 @@ t.test('a command whose peer is not there says so, and one that follows it too',
   t.match(hear.stderr, `telepathine: ${peer.name} has stopped\n`)
 })
 
-t.test('a peer that cannot create its data folder names the folder and the option', async (t) => {
+t.test('a peer that cannot create its data directory reports the path and the option', async (t) => {
   const data = join(t.testdir({ file: '' }), 'file', 'data')
   const { code, stderr } = await telepathine(t, ['peer', ':0', '--data', data])
   t.equal(code, 1)
@@ -295,7 +298,7 @@ t.test('a peer that cannot create its data folder names the folder and the optio
 })
 
 t.test(
-  'peers meet through their database, take jobs, and never show its password',
+  'peers discover each other through PostgreSQL, accept jobs, and never reveal its password',
   { skip: noPostgres ?? false },
   async (t) => {
     const server = await postgres()

@@ -20,7 +20,7 @@ async function asked(t: Test) {
   return { peer, work, run }
 }
 
-t.test('what is in the queue is a table, or JSON', async (t) => {
+t.test('prints a table of job counts, or JSON with --json', async (t) => {
   const { peer, work, run } = await asked(t)
   await work.enqueue('invoice', 1)
   await work.enqueue('invoice', 2, { delay: 3_600_000 })
@@ -44,7 +44,7 @@ t.test('what is in the queue is a table, or JSON', async (t) => {
   t.equal(ageless(open.stdout), ageless(table.stdout), 'figures take no token')
 })
 
-t.test('dead letters are shown, tried again and dropped, by those who have the token', async (t) => {
+t.test('lists, retries and discards dead letters, given the access token', async (t) => {
   const { peer, work, run } = await asked(t)
   let isWell = false
   work.serve(
@@ -95,7 +95,7 @@ t.test('dead letters are shown, tried again and dropped, by those who have the t
   t.equal(left.stdout, '[]\n')
 })
 
-t.test('the jobs of a name are listed by state, and cancelled', async (t) => {
+t.test('lists the jobs of a name by state, and cancels a running job', async (t) => {
   const { peer, work, run } = await asked(t)
   work.serve(
     'a/b',
@@ -127,7 +127,7 @@ t.test('the jobs of a name are listed by state, and cancelled', async (t) => {
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
 })
 
-t.test('a name is paused, resumed and limited', async (t) => {
+t.test('pauses, resumes and rate-limits a job name', async (t) => {
   const { work, run } = await asked(t)
   await work.enqueue('a/b')
   t.strictSame(await run('a/b', '--per-second', '0.5'), { code: 0, stdout: '', stderr: '' })
@@ -142,14 +142,14 @@ t.test('a name is paused, resumed and limited', async (t) => {
   t.match(await run('a/b', '--per-second', 'x'), { code: 2, stderr: /number greater than 0/ })
 })
 
-t.test('a peer without a queue has nothing in it', async (t) => {
+t.test('prints empty tables for a peer without a queue', async (t) => {
   const { name } = await served(t)
   const [all, dead] = await Promise.all([telepathine(t, ['queue', name]), telepathine(t, ['queue', name, 'x'])])
   t.match(all, { code: 0, stdout: /^JOB.*\n$/ })
   t.match(dead, { code: 0, stdout: /^TOKEN.*\n$/ })
 })
 
-t.test('the newest dead letters come first with a stack as text, and all can be discarded', async (t) => {
+t.test('lists dead letters newest first with an escaped stack trace, and discards them all', async (t) => {
   const peer = await served(t)
   const work = new Dispatcher(peer, { queue: await openQueue('memory:'), stacks: true })
   t.teardown(() => work.stop())
@@ -190,7 +190,7 @@ t.test('the newest dead letters come first with a stack as text, and all can be 
   t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
 })
 
-t.test('an error without a message shows its inner errors to people, and stays the same for programs', async (t) => {
+t.test('prints the inner errors of an error without a message, but leaves its message empty', async (t) => {
   const lines: string[] = []
   const { peer, work } = await queued(t, { logger: { warn: (line: string) => void lines.push(line), info() {} } })
   work.serve('mail', () => Promise.reject(new AggregateError([new Error('v4'), new Error('v6')])), { durable: true })
@@ -221,7 +221,7 @@ t.test('the list and --job show the causes of an error, and --outcome only its m
   }
 })
 
-t.test('the command says that a peer of 1.3.0 is too old', async (t) => {
+t.test('reports that a 1.3.0 peer is too old for newer options', async (t) => {
   const folder = await releasedPackage(releases.find(({ version }) => version === '1.3.0')!.commit)
   const { Telepathine } = (await import(`${folder}/dist/lib/index.js`)) as typeof import('../../../lib/index.js')
   const old = (await import(`${folder}/dist/lib/work/index.js`)) as typeof import('../../../lib/work/index.js')

@@ -5,7 +5,7 @@ import { telepathine } from '../fixtures/run.js'
 
 t.setTimeout(fileMs)
 
-t.test('schedules are a table, and can be run, paused, resumed and removed', async (t) => {
+t.test('lists, runs, pauses, resumes and removes schedules', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   const run = (...args: string[]) =>
     telepathine(t, ['schedules', peer.name, ...args], { TELEPATHINE_TOKEN: 'long-secret' })

@@ -25,7 +25,7 @@ async function queued(t: Test, path: string, port: number, ...args: string[]) {
   return script
 }
 
-t.test('a durable task outlives its peer, and is stored once for a key', async (t) => {
+t.test('a job survives a crash of its peer, and is deduplicated by key', async (t) => {
   const path = await folder(t)
   const port = await freePorts(1)
   const first = await queued(t, path, port, '--no-apps')
@@ -52,7 +52,7 @@ t.test('a durable task outlives its peer, and is stored once for a key', async (
   t.equal(second.stderr, '')
 })
 
-t.test('worker apps do it: the result is waited for, or what went wrong is said', async (t) => {
+t.test('--wait prints the result or the error of a job that a worker app runs', async (t) => {
   const path = await folder(t)
   const port = await freePorts(1)
   await mkdir(join(path, 'apps/mill'), { recursive: true })
@@ -79,7 +79,7 @@ process.on('message', (n) => {
   t.match(json, [{ name: 'apps/mill/double', waiting: 0, running: 0, dead: 1 }])
 })
 
-t.test('a peer without a queue stores nothing, and says what it lacks', async (t) => {
+t.test('--durable fails with an explanation if the peer has no queue', async (t) => {
   const peer = await served(t)
   const answer = await telepathine(t, ['send', peer.name, 'mill', '1', '--job', '--durable'])
   t.match(answer, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*has no queue[^\n]*\n$/ })

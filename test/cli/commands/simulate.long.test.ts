@@ -11,14 +11,14 @@ async function simulate(t: Test, ...args: string[]) {
 t.jobs = 2
 t.setTimeout(fileMs)
 
-t.test('it runs what is asked for and prints one object', async (t) => {
+t.test('runs the requested scenario and prints one JSON object', async (t) => {
   const { code, stdout } = await simulate(t, 'chaos', '--peers', '3', '--seed', '9', '--steps', '20', '--json')
   t.equal(code, 0)
   t.equal(stdout.trimEnd().split('\n').length, 1)
   t.match(JSON.parse(stdout), { scenario: 'chaos', peers: 3, seed: 9, steps: 20, violations: [] })
 })
 
-t.test('a cluster that does not converge is exit code 1, and the command that repeats it', async (t) => {
+t.test('exits with code 1 and prints a command to reproduce the run if it does not converge', async (t) => {
   const args = ['converge', '--peers', '3', '--loss', '1', '--latency', '60000,60000', '--updates', '1']
   const { code, stdout, stderr } = await simulate(t, ...args)
   t.equal(code, 1)
@@ -26,7 +26,7 @@ t.test('a cluster that does not converge is exit code 1, and the command that re
   t.match(stderr, 'converge --seed 1 --peers 3 --loss 1 --latency 60000,60000 --updates 1')
 })
 
-t.test('--watch without a terminal prints frames, and then the report of the plain run', async (t) => {
+t.test('--watch without a terminal prints frames, followed by the usual report', async (t) => {
   const args = ['converge', '--peers', '5', '--updates', '3']
   const [plain, watched] = [await simulate(t, ...args), await simulate(t, ...args, '--watch')]
   const timeless = (text: string): string => text.replace(/^real time .*\n/m, '')
@@ -36,7 +36,7 @@ t.test('--watch without a terminal prints frames, and then the report of the pla
   t.ok(timeless(watched.stdout).endsWith(`\n${timeless(plain.stdout)}`))
 })
 
-t.test('without a scenario it names them all', async (t) => {
+t.test('lists the scenarios if none is given', async (t) => {
   const { code, stdout } = await simulate(t)
   t.equal(code, 0)
   for (const name of [
@@ -67,7 +67,7 @@ for (const [args, said] of [
   [['idle', 'crash'], 'too many arguments'],
   [['chaos', '--beside', 'nowhere'], 'directory of a built package'],
 ] as const) {
-  t.test(`wrong arguments are one line and exit code 2: ${args.join(' ')}`, async (t) => {
+  t.test(`reports invalid arguments in one line with exit code 2: ${args.join(' ')}`, async (t) => {
     const { code, stdout, stderr } = await simulate(t, ...args)
     t.equal(stdout, '')
     t.match(stderr, /^telepathine: [^\n]+\n$/)
@@ -76,7 +76,7 @@ for (const [args, said] of [
   })
 }
 
-t.test('a process that never reports a large heap starts itself only once', async (t) => {
+t.test('respawns itself only once, even if the heap limit stays too low', async (t) => {
   // A third process would exit with code 3, which prevents an endless chain.
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()

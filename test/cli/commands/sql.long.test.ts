@@ -8,7 +8,7 @@ import { telepathine } from '../fixtures/run.js'
 t.setTimeout(fileMs)
 
 t.test(
-  'after the printed SQL and its grants, a role without DDL rights runs jobs',
+  'the printed SQL and grants let a role without DDL privileges run jobs',
   { skip: noPostgres ?? false },
   async (t) => {
     const server = await postgres()
@@ -32,7 +32,7 @@ t.test(
   },
 )
 
-t.test('an invalid name prints no SQL', async (t) => {
+t.test('prints no SQL for an invalid queue name', async (t) => {
   const stderr = /^telepathine: queue name must be 1 to 32 letters/
   const result = await telepathine(t, ['sql', 'a"b'])
   t.match(result, { code: 1, stderr })

@@ -7,7 +7,7 @@ import { telepathine } from '../fixtures/run.js'
 
 t.jobs = 2
 
-t.test('once: all that there is, as text and as JSON, and so without a terminal', async (t) => {
+t.test('prints a single snapshot with --once, with --json, or without a terminal', async (t) => {
   const peer = await served(t)
   const other = await served(t, { metadata: { evil: '\u001b[31m' } }, [peer.name])
   const work = new Dispatcher(other)
@@ -34,7 +34,7 @@ t.test('once: all that there is, as text and as JSON, and so without a terminal'
   t.match(told.workers, [{ service: 'wordcount', peer: other.name }])
 })
 
-t.test('what goes wrong is said in one line', async (t) => {
+t.test('reports an unreachable peer or a missing token in one line', async (t) => {
   const peer = await served(t, { http: { token: 'long-secret', private: true } })
   const [absent, stranger, friend] = await Promise.all([
     telepathine(t, ['top', ':1']),
@@ -48,7 +48,7 @@ t.test('what goes wrong is said in one line', async (t) => {
 
 const isLinux = process.platform === 'linux'
 
-t.test('in a terminal: live, through the loss of its peer, until q', { skip: !isLinux }, async (t) => {
+t.test('in a terminal, updates live, reconnects to its peer, and quits on q', { skip: !isLinux }, async (t) => {
   const peer = await served(t)
   // The `script` command from util-linux runs its argument in a pseudoterminal.
   const command = `stty rows 20 cols 90; ${process.execPath} --import tsx lib/cli/main.ts top ${peer.name}`

@@ -16,7 +16,7 @@ t.test('parses the address of a peer', async (t) => {
   }
 })
 
-t.test("parses the path of a peer's routes", async (t) => {
+t.test("parses an address with a path prefix for the peer's HTTP routes", async (t) => {
   const address = { name: '127.0.0.1:1111', host: '127.0.0.1', port: 1_111 }
   t.strictSame(parseAddressWithPath(':1111'), address)
   t.strictSame(parseAddressWithPath(':1111/'), address)
@@ -24,7 +24,7 @@ t.test("parses the path of a peer's routes", async (t) => {
   t.throws(() => parseAddressWithPath('http://a:1'), { code: 'commander.invalidArgument' })
 })
 
-t.test('names an app by its folder and its worker', async (t) => {
+t.test('derives an app name from its directory and worker file', async (t) => {
   const names = ['apps/wordcount/counter', 'wordcount/counter', './apps/wordcount/counter.js', '/a/wordcount/counter']
   for (const text of names) t.equal(parseAppName(text), 'wordcount/counter', text)
   for (const text of ['counter', '', '/', 'apps/../counter', 'a/b c', 'a/.hidden']) {

@@ -13,7 +13,7 @@ async function clientOf(t: Test, listener: RequestListener, silenceMs = 30): Pro
   return new PeerClient(parsePeerAddress(`:${(server.address() as AddressInfo).port}`), undefined, silenceMs)
 }
 
-t.test('a request fails if the peer does not begin or finish its answer', async (t) => {
+t.test('a request times out if the peer does not start or finish its response', async (t) => {
   const remedy = /for 0.03 s: the peer may be stalled.*--answer-timeout/
   const mute = await clientOf(t, () => undefined)
   await t.rejects(mute.request('/peers'), remedy)
@@ -22,7 +22,7 @@ t.test('a request fails if the peer does not begin or finish its answer', async 
   await t.rejects((await clientOf(t, (_, response) => void response.write('['))).request('/peers'), remedy)
 })
 
-t.test('a stream that has begun may be silent for longer', async (t) => {
+t.test('a stream does not time out once its response has started', async (t) => {
   const client = await clientOf(
     t,
     (_, response) => {
@@ -34,7 +34,7 @@ t.test('a stream that has begun may be silent for longer', async (t) => {
   t.match(await client.stream('/events').next(), { value: { type: 'late' } })
 })
 
-t.test("an interrupted stream doesn't blame the peer", async (t) => {
+t.test('an aborted stream reports an interruption rather than a peer failure', async (t) => {
   const client = await clientOf(t, (_, response) => void response.write('{"type":"chunk"}\n'), 60_000)
   const interruption = new AbortController()
   const lines = client.stream('/jobs/a', { signal: interruption.signal })
@@ -43,14 +43,14 @@ t.test("an interrupted stream doesn't blame the peer", async (t) => {
   await t.rejects(lines.next(), { message: 'interrupted' })
 })
 
-t.test('a request that is interrupted before its response says so', async (t) => {
+t.test('a request that is aborted before its response reports an interruption', async (t) => {
   const interruption = new AbortController()
   const client = await clientOf(t, () => interruption.abort(), 60_000)
   await t.rejects(client.stream('/jobs/a', { signal: interruption.signal }).next(), { message: 'interrupted' })
 })
 
 for (const status of [200, 500]) {
-  t.test(`a response with status ${status} that ends early names the cause`, async (t) => {
+  t.test(`a truncated response with status ${status} reports the closed connection`, async (t) => {
     const client = await clientOf(
       t,
       (_, response) => void response.writeHead(status).write('{', () => response.destroy()),

@@ -40,7 +40,7 @@ async function options(
   return rest
 }
 
-t.test('the command line wins over the environment, and that over the file', async (t) => {
+t.test('flags override environment variables, which override the config file', async (t) => {
   const file = { name: 'file', size: 3, data: 'file', host: ['a', 'b'], private: true, udp: false }
   t.strictSame(await options(t, [], {}), { udp: true, data: 'here' })
   t.strictSame(await options(t, [], {}, file), file)
@@ -49,7 +49,7 @@ t.test('the command line wins over the environment, and that over the file', asy
   t.match(await options(t, ['--name', 'line', '--no-udp'], env, file), { name: 'line', udp: false })
 })
 
-t.test('accepts values from environment files of other systems', async (t) => {
+t.test('tolerates a BOM, quotes and carriage returns from environment files', async (t) => {
   const env = { '\uFEFFTELEPATHINE_NAME': 'first', TELEPATHINE_PRIVATE: '"true"', TELEPATHINE_SIZE: '3\r' }
   t.match(await options(t, [], env), { name: 'first', private: true, size: 3 })
   const texts = { TELEPATHINE_DATA: 'folder ', TELEPATHINE_MORE: '"5"' }
@@ -67,7 +67,7 @@ t.test('accepts any JSON for an option with a JSON value', async (t) => {
   t.match(await options(t, [], {}, { more: '{"a":1}' }), { more: { a: 1 } })
 })
 
-t.test('refuses invalid values and names their source', async (t) => {
+t.test('rejects invalid values and reports their source', async (t) => {
   await t.rejects(options(t, [], {}, { nmae: 'x' }), /\.json: option must be one of name, size, host.*, got "nmae"/)
   await t.rejects(options(t, [], {}, { size: 10 }), /option size must be an integer from 1 to 9, got 10/)
   await t.rejects(options(t, [], {}, { name: { a: 1 } }), /option name must be .*, got an object/)
@@ -77,7 +77,7 @@ t.test('refuses invalid values and names their source', async (t) => {
   await t.rejects(options(t, ['--config', '/nothing/here'], {}), /cannot read the options in \/nothing\/here/)
 })
 
-t.test('an option with a negation takes false, true or a text from the file and the environment', async (t) => {
+t.test('a negatable option accepts false, true or a string from the file and the environment', async (t) => {
   const apps = async (env: NodeJS.ProcessEnv, file?: unknown) =>
     ((await options(t, [], env, file, true)) as { apps: unknown }).apps
   for (const off of ['false', '"FALSE"', '0\r', 'off']) t.equal(await apps({ TELEPATHINE_APPS: off }), false, off)
@@ -87,7 +87,7 @@ t.test('an option with a negation takes false, true or a text from the file and 
   t.equal(await apps({ TELEPATHINE_APPS: './false' }), './false')
 })
 
-t.test('an option with choices lists them', async (t) => {
+t.test('the error for an invalid choice lists the valid choices', async (t) => {
   await t.rejects(options(t, [], {}, { preset: 'x' }, true), /option preset must be one of lan, wan, got "x"$/)
 })
 

@@ -14,7 +14,7 @@ function printed(run: () => void): string {
   }
 }
 
-t.test('JSON keeps its meaning, without characters that steer a terminal', async (t) => {
+t.test('JSON output escapes terminal control characters and still round-trips', async (t) => {
   for (const print of [printJSON, printValue]) {
     const json = printed(() => print({ [text]: text }))
     t.notMatch(json, /[\u007f-\u009f\u202e\u2066\u2028]/)
@@ -22,7 +22,7 @@ t.test('JSON keeps its meaning, without characters that steer a terminal', async
   }
 })
 
-t.test('texts and tables show a change of direction as an escape, and keep emoji', async (t) => {
+t.test('text and tables escape bidirectional control characters, but keep emoji', async (t) => {
   t.equal(sanitize(text), 'a \\u202e\\u2066\\u2028ü👩‍💻')
   t.equal(
     printed(() => printTable(['A'], [['\u202eb']])),

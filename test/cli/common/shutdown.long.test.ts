@@ -171,7 +171,7 @@ t.test('--answer-timeout does not extend the wait for a rollout', async (t) => {
   t.ok(await script.prints(() => /not done after 1 s: \S+ is not responding/.test(script.stderr)))
 })
 
-t.test('an upload gets --answer-timeout in addition to --timeout', async (t) => {
+t.test('the timeout of an upload is the sum of --answer-timeout and --timeout', async (t) => {
   const port = Number((await stallingPeer(t, 'POST /deploy')).address.slice(1))
   const command = new Command().setOptionValue('timeout', 0.1).setOptionValueWithSource('answerTimeout', 0.4, 'default')
   const client = createRolloutClient({ name: 'peer', host: '127.0.0.1', port }, command)
@@ -180,7 +180,7 @@ t.test('an upload gets --answer-timeout in addition to --timeout', async (t) => 
   await t.rejects(client.request('/deploy', { method: 'POST' }), /no response for 0.1 s/)
 })
 
-t.test('send --wait prints the token if it is interrupted while the job is stored', posix, async (t) => {
+t.test('send --wait prints the token if it is interrupted while enqueuing the job', posix, async (t) => {
   const address = await mockPeer(t, (_, response) => {
     script.child.kill()
     response.end('{"token":"the-token"}')

@@ -76,7 +76,7 @@ t.test('an agent keeps serving after stdout and stderr are closed', async (t) =>
   await stopsCleanly(t, script)
 })
 
-t.test('logging resumes once the file has room', linux, async (t) => {
+t.test('logging resumes once the log file has free space again', linux, async (t) => {
   const file = await scriptFile(t, '', 'log')
   const { script, log } = await loggingAgent(t, toLimitedFile(file))
   await log(2 * limitBytes)
@@ -116,7 +116,7 @@ t.test('a streaming command exits quietly when its reader closes the pipe', asyn
   t.equal(script.stderr, '')
 })
 
-t.test('a command that only prints fails if its output is lost or truncated', linux, async (t) => {
+t.test('a command that only prints a result fails if its output is lost or truncated', linux, async (t) => {
   const almostFull = await scriptFile(t, 'x'.repeat(limitBytes - 10), 'log')
   for (const through of [toFullDisk, toLimitedFile(almostFull)]) {
     const script = new Script(t, main, ['keygen'], {}, through)

@@ -10,7 +10,7 @@ function written(isTTY: boolean, env: NodeJS.ProcessEnv): string {
   return text
 }
 
-t.test('prints a line for each step in columns', async (t) => {
+t.test('prints one line per step, with aligned columns', async (t) => {
   t.equal(
     written(false, {}),
     ['  1,235 ms  kill      noticed', '    2.3 ms  set       known', '                      details', ''].join('\n'),

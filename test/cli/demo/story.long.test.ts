@@ -4,7 +4,7 @@ import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { isAlive, pidsOf } from '../fixtures/demo.js'
 
-t.test('--stay keeps the cluster up until it is interrupted, and says how to join it', async (t) => {
+t.test('--stay keeps the cluster running until it is interrupted, and prints how to join it', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo', '--stay'])
   const isUp = await script.prints(() => script.stdout.includes('From your own program'))
   t.ok(isUp, script.stdout + script.stderr)
@@ -20,7 +20,7 @@ t.test('--stay keeps the cluster up until it is interrupted, and says how to joi
   t.strictSame(pids.filter(isAlive), [])
 })
 
-t.test('the peers do not outlive a demo that is killed', async (t) => {
+t.test('the peers exit when the demo is killed', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo', '--stay'])
   t.ok(await script.prints(() => pidsOf(script.stdout).length === 5), script.stdout + script.stderr)
   const pids = pidsOf(script.stdout)

@@ -7,7 +7,7 @@ import { writeFiles } from '../../apps/fixtures/hosts.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 
-t.test('loads compiled actors, and offers none before init.js has run', async (t) => {
+t.test('loads compiled actors, and advertises none until the init script has finished', async (t) => {
   const folder = await tempFolder(t)
   const actor = (name: string) => `class ${name} extends Nanite.Actor { static expose = ['list']; list() {} }`
   await writeFiles(folder, {
@@ -30,7 +30,7 @@ t.test('loads compiled actors, and offers none before init.js has run', async (t
   t.strictSame(agent.services.toSorted(), ['/early/list', '/mock/list'])
 })
 
-t.test('names the TypeScript files that are not compiled', async (t) => {
+t.test('warns about TypeScript files that have not been compiled', async (t) => {
   const folder = await tempFolder(t)
   const names = ['init.ts', 'other.ts', 'actors/mailer.mts', 'actors/done.ts', 'actors/done.js', 'actors/types.d.ts']
   await writeFiles(folder, Object.fromEntries(names.map((name) => [name, ''])))

@@ -14,7 +14,8 @@ const lines = [
   ['# run this request on *all* agents', '\n'],
   ['', ''],
 ] as const
-for (const [ruby, js] of lines) t.test(`${ruby} is understood`, async (t) => t.equal(fromRuby(ruby), js))
+for (const [ruby, js] of lines)
+  t.test(`translates Ruby to JavaScript: ${ruby}`, async (t) => t.equal(fromRuby(ruby), js))
 
 for (const js of [
   "Nanite.request('/a', ', :all {|x| p x }', (res) => { p(res) })\n",
@@ -25,5 +26,5 @@ for (const js of [
   '[1, 2].map((x) => { return x | 1 })\n',
   'f(a) || { b: 1 }\n',
 ]) {
-  t.test(`JavaScript passes unchanged: ${js.trim()}`, async (t) => t.equal(fromRuby(js), js))
+  t.test(`leaves JavaScript unchanged: ${js.trim()}`, async (t) => t.equal(fromRuby(js), js))
 }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { parseCall } from '../../../lib/cli/ncclient/call.js'
 
-t.test('parses a name with literals', async (t) => {
+t.test('parses a function call with literal arguments', async (t) => {
   t.strictSame(parseCall('showconfig()'), { name: 'showconfig', values: [] })
   t.strictSame(parseCall(' nc.showchannel ( "A" ) ; '), { name: 'showchannel', values: ['A'] })
   t.strictSame(parseCall(`showclient('A', "b")`), { name: 'showclient', values: ['A', 'b'] })
@@ -10,7 +10,7 @@ t.test('parses a name with literals', async (t) => {
   t.strictSame(parseCall('nc'), { name: 'nc', values: undefined })
 })
 
-t.test('refuses any other line and names the expected form', async (t) => {
+t.test('rejects any other input and describes the expected syntax', async (t) => {
   for (const line of ['1', 'a.b()', 'a;b', 'a = 1', 'a`b`', '(a)()', 'nc.nc.a()']) {
     t.throws(() => parseCall(line), { message: /must be a function call with literal arguments/ }, line)
   }

@@ -21,7 +21,7 @@ t.test('completes names, dot commands and channels', async (t) => {
   t.strictSame(await shell.complete('zzz'), [[], 'zzz'])
 })
 
-t.test('prompts on a terminal, answers in order, and stores the history', async (t) => {
+t.test('prompts on a terminal, prints responses in order, and saves the history', async (t) => {
   const server = await serve(t, {})
   const { agent } = await on(t, server, 'control')
   const file = join(server.socketdir, 'history')
@@ -38,7 +38,7 @@ t.test('prompts on a terminal, answers in order, and stores the history', async 
   if (!isWindows) t.equal((await stat(file)).mode & 0o777, 0o600)
 })
 
-t.test('rejects at once while the server is away', async (t) => {
+t.test('rejects requests immediately while disconnected from the server', async (t) => {
   const server = await serve(t, {})
   const { agent } = await on(t, server, 'control')
   const requests = new Requests(agent)

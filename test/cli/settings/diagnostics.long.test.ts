@@ -28,7 +28,7 @@ async function warningsAtStart(t: Test, script: Script): Promise<string> {
   return script.stderr
 }
 
-t.test('a peer warns about the settings in effect, and says where each came from', async (t) => {
+t.test('a peer warns only about the settings in effect, and reports the source of each', async (t) => {
   const config = { network: [], apps: '~/apps', cluster: '${OVERRIDDEN}' }
   const env = { TELEPATHINE_TOKEN: '${SECRET}', TELEPATHINE_CLUSTER: 'one' }
   const stderr = await warningsAtStart(t, await start(t, 'peer', config, env, '--app-env', 'A,B'))
@@ -46,7 +46,7 @@ async function startIn(t: Test, args: readonly string[], env = {}): Promise<{ cw
   return { cwd, script: new Script(t, join(top, 'lib/cli/main.ts'), args, env, through) }
 }
 
-t.test('a mistaken directory gets one warning that names its source, and is still used', async (t) => {
+t.test('a suspicious directory path is still used, with one warning that names its source', async (t) => {
   const config = await scriptFile(t, JSON.stringify({ data: '"/state"', apps: 'file:apps' }), 'json')
   const args = ['peer', ':0', '--json', '--config', config, '--queue', 'file:queue ']
   const { cwd, script } = await startIn(t, args, { TELEPATHINE_PERSIST_SHARED: 'shared\r' })
@@ -75,13 +75,13 @@ t.test('a peer prints its absolute persistShared directory, and ignores a path t
   t.ok(script.lines.includes(`  saves to:    ${join(cwd, 'shared')}`))
 })
 
-t.test('ncserver warns once about a mistaken socketdir', async (t) => {
+t.test('ncserver warns once about a socketdir with literal quotes', async (t) => {
   const config = JSON.stringify({ socketdir: '"s"', connecttonet: false, channels: { control: {} } })
   const { script } = await startIn(t, ['ncserver', await scriptFile(t, config, 'json')])
   t.match(await warningsAtStart(t, script), /^[^\n]+\.json: socketdir treats the quotes [^\n]+\n$/)
 })
 
-t.test('ncserver warns about its config file', async (t) => {
+t.test('ncserver warns about placeholders and ignored options in its config file', async (t) => {
   const script = await start(t, 'ncserver', { network: '${NETCLUSTER_KEY}', seeds: [] })
   const stderr = await warningsAtStart(t, script)
   t.match(stderr, /^[^\n]+\.json: network contains a placeholder/)
@@ -107,7 +107,7 @@ const invalid: [command: string, name: string, value: unknown, others?: object][
 ]
 
 for (const [command, name, value, others] of invalid) {
-  t.test(`${command} names an invalid ${name} without printing a secret`, async (t) => {
+  t.test(`${command} reports an invalid ${name} without printing a secret`, async (t) => {
     const script = await start(t, command, { ...others, [name]: value })
     t.equal(await script.ended, 1)
     t.match(script.stderr, new RegExp(`(json: option|configuration:) ${name}\\b.*\n$`))

@@ -29,7 +29,7 @@ async function stderrOf(run: () => unknown): Promise<string> {
   return output
 }
 
-t.test('no argument, option, variable or config file of any command reveals a secret while it is parsed', async (t) => {
+t.test('parsing never reveals a secret from an argument, option, variable or config file', async (t) => {
   const parse = parser(t)
   const leaks: string[] = []
   let seed = firstSeed
@@ -44,7 +44,7 @@ t.test('no argument, option, variable or config file of any command reveals a se
   t.same(leaks, [])
 })
 
-t.test('a secret of any shape is hidden if the command line identifies it', async (t) => {
+t.test('redacts a secret in any format if its context in the command line identifies it', async (t) => {
   const parse = parser(t)
   const cases: [string[], string][] = [
     [['members', ':1111', '--tokn=hunter-one'], "unknown option '--tokn=…'"],
@@ -62,7 +62,7 @@ t.test('a secret of any shape is hidden if the command line identifies it', asyn
   }
 })
 
-t.test('ordinary mistakes are shown', async (t) => {
+t.test('errors still show invalid values that are not secrets', async (t) => {
   const parse = parser(t)
   const path = '/no/such/folder/with/a/long/name/for/the/Options/of/MyService.json'
   t.match(await parse({ args: ['peer', ':0', '--network', 'a-long-passphrase', '--config', path] }), path)
@@ -71,7 +71,7 @@ t.test('ordinary mistakes are shown', async (t) => {
   t.match(await parse({ args: ['peer', ':0', '--graec=25'] }), "unknown option '--graec=25'")
 })
 
-t.test('a hint still shows a page cursor that looks like a key', async (t) => {
+t.test('a hint does not redact a page cursor that looks like a key', async (t) => {
   const hint = `add --from=${Buffer.from('customer 1001 of the northern region').toString('base64url')}`
   await parser(t)({ args: ['entities', ':1111', 'name', hint.slice(4, 24)] })
   t.equal(await stderrOf(() => warn(hint)), `telepathine: ${hint}\n`)

@@ -9,7 +9,7 @@ function warnings(name: string, value: unknown): string[] {
   return findSettingWarnings({ name, label: name, value, shape, isPath: name === 'data' || name === 'queue' })
 }
 
-t.test('each mistake gets one warning that names the setting but not its value', async (t) => {
+t.test('each misconfiguration causes one warning that names the setting but not its value', async (t) => {
   const cases: [name: string, warning: string, ...values: unknown[]][] = [
     ['network', 'is an empty list', []],
     ['token', 'is an empty list', []],

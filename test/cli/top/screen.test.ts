@@ -71,7 +71,7 @@ function entry(id: number): ActivityEntry {
   return { id, at, kind: 'say', peer: 'a:1', name: `event ${id}`, text: '{}' }
 }
 
-t.test('the head shows totals, and peers with problems come first', async (t) => {
+t.test('shows totals in the header, and lists unhealthy peers first', async (t) => {
   const mirror = mirrorOf({
     peers: [
       peer('a:1'),
@@ -100,7 +100,7 @@ t.test('the head shows totals, and peers with problems come first', async (t) =>
   t.match(lines[9], /\{"zone":1\}$/)
 })
 
-t.test('shows totals of services, failed apps first, and suspicions', async (t) => {
+t.test('shows service totals and active suspicions, and lists failed apps first', async (t) => {
   const mirror = mirrorOf({
     peers: [peer('a:1')],
     workers: [
@@ -179,7 +179,7 @@ t.test('the output always fits the rows and columns', async () => {
   )
 })
 
-t.test('hidden rows are counted and can be scrolled, and events keep their place', async (t) => {
+t.test('counts and scrolls the rows that do not fit, while recent events stay visible', async (t) => {
   const mirror = mirrorOf({
     peers: Array.from({ length: 100 }, (_, i) => peer(`p${String(i).padStart(2, '0')}:1`)),
     workers: [worker('s', 'p00:1')],
@@ -198,7 +198,7 @@ t.test('hidden rows are counted and can be scrolled, and events keep their place
   t.match(small, /SERVICE/)
 })
 
-t.test('formats bytes', async (t) => {
+t.test('formats byte counts with decimal units', async (t) => {
   const values = [0, 999, 1_000, 1_234, 99_949, 99_950, 999_499, 999_500, 12_345_678, 1e15]
   t.strictSame(values.map(formatBytes), [
     '0 B',

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { sanitizeText, renderLine, fitToWidth, table, widthOf } from '../../../lib/cli/top/style.js'
 
-t.test('cuts and pads texts of any script to a width', async (t) => {
+t.test('truncates and pads strings to a display width, including wide characters', async (t) => {
   t.equal(fitToWidth('abc', 5), 'abc  ')
   t.equal(fitToWidth('abc', 5, 'right'), '  abc')
   t.equal(fitToWidth('abcdef', 4), 'abc…')
@@ -17,7 +17,7 @@ t.test('cuts and pads texts of any script to a width', async (t) => {
   }
 })
 
-t.test('removes control and misleading characters', async (t) => {
+t.test('removes control, bidirectional and invisible characters', async (t) => {
   t.equal(sanitizeText('\u001b[31mred\u001b[0m'), 'red')
   t.equal(sanitizeText('\u001b]0;title\u0007x'), 'x')
   t.equal(sanitizeText('a\r\nb\tc\u0007\u009b1m'), 'a  b c ')
@@ -25,7 +25,7 @@ t.test('removes control and misleading characters', async (t) => {
   t.equal(sanitizeText('Zoë 漢字 👍'), 'Zoë 漢字 👍')
 })
 
-t.test('a line fits the columns, with and without colours', async (t) => {
+t.test('truncates a line to the terminal width, with or without colours', async (t) => {
   const line = [
     { text: 'alive', look: 'good' as const },
     { text: ' and well', look: 'usual' as const },
@@ -36,7 +36,7 @@ t.test('a line fits the columns, with and without colours', async (t) => {
   t.equal(renderLine(line, 3, true), '\u001b[32mal…\u001b[0m')
 })
 
-t.test('columns of a table are as wide as their cells', async (t) => {
+t.test('each table column is as wide as its widest cell', async (t) => {
   const lines = table(
     [{ title: 'NAME' }, { title: 'N', align: 'right' }],
     [[{ text: '漢字漢字' }, { text: '1' }], [{ text: 'a' }, { text: '100' }], []],

@@ -35,7 +35,7 @@ function terminal(keys: KeyAction[] = [], resized: () => void = () => undefined)
   return { input, output, modes, as }
 }
 
-t.test('restores the terminal', async (t) => {
+t.test('restores the terminal on close', async (t) => {
   const { input, output, modes, as } = terminal()
   const listeners = process.listenerCount('exit')
   as.open()
@@ -61,7 +61,7 @@ t.test('restores the terminal', async (t) => {
   t.equal(output.written.length, length)
 })
 
-t.test('recognises keys, several in one chunk, and ignores others', async (t) => {
+t.test('parses several keystrokes from one chunk, and ignores unknown keys', async (t) => {
   const keys: KeyAction[] = []
   const { input, as } = terminal(keys)
   as.open()
@@ -70,7 +70,7 @@ t.test('recognises keys, several in one chunk, and ignores others', async (t) =>
   as.close()
 })
 
-t.test('draws only what fits, even after a change of size', async (t) => {
+t.test('clips output to the terminal size, and reports a resize', async (t) => {
   let resizes = 0
   const { output, as } = terminal([], () => void resizes++)
   as.open()

@@ -29,7 +29,7 @@ function started(t: Test, isTTY: boolean, env: NodeJS.ProcessEnv = {}) {
   return { clock, modes, output, written, ended, press: (key: string) => input.emit('data', Buffer.from(key)) }
 }
 
-t.test('a film plays for 20 seconds, not counting a pause, and leaves its last frame', async (t) => {
+t.test('an animation plays for 20 seconds, excluding pauses, and leaves its last frame on screen', async (t) => {
   const { clock, written, ended, press } = started(t, true)
   press(' ')
   await clock.tickAsync(30_000)
@@ -54,7 +54,7 @@ t.test('Ctrl-C restores the terminal, and leaves no timer or listener', async (t
   t.strictSame([clock.countTimers(), process.listenerCount('SIGTERM')], [0, listeners])
 })
 
-t.test('a resize redraws the frame at once', async (t) => {
+t.test('a resize redraws the frame immediately', async (t) => {
   const { output, written, ended, press } = started(t, true)
   Object.assign(output, { rows: 12 }).emit('resize')
   t.equal(written.at(-1)?.split('\r\n').length, 12)
@@ -62,7 +62,7 @@ t.test('a resize redraws the frame at once', async (t) => {
   await ended
 })
 
-t.test('without a terminal, the frames have each caption once and no escape codes', async (t) => {
+t.test('without a terminal, prints each caption once and no escape codes', async (t) => {
   const { written, ended } = started(t, false)
   await ended
   const text = written.join('')

@@ -10,7 +10,7 @@ function frame(film: Film, shot: Partial<FrameSpec> = {}): string[] {
   return lines.map((line) => renderLine(line, Infinity, false))
 }
 
-t.test('a small cluster has numbered cells, and the caption has the running time', async (t) => {
+t.test('a small cluster gets numbered cells, and captions show the elapsed time', async (t) => {
   t.strictSame(frame(madeUpFilm(5)), [
     '',
     '[· 0]  ● 1   ● 2   ● 3   ● 4',
@@ -22,7 +22,7 @@ t.test('a small cluster has numbered cells, and the caption has the running time
   ])
 })
 
-t.test('each of 1,000 peers has a cell on 80×24, also beside gauges or a cut', async (t) => {
+t.test('1,000 peers each get a cell at 80×24, even with gauges or a partition', async (t) => {
   const { states, groups } = madeUpFilm(1_000)
   const more = { states: [...states, ...['a', 'b', 'c'].map((label) => ({ glyph: '?', tone: 'dim' as const, label }))] }
   const gauges = [0, 1, 2, 3].map((peer) => ({ peer, label: 'phi', max: 8, decimals: 1, samples: [[9, 4] as const] }))
@@ -45,13 +45,13 @@ t.test('each of 1,000 peers has a cell on 80×24, also beside gauges or a cut', 
   }
 })
 
-t.test('a cell for several peers shows the rarest state', async (t) => {
+t.test('a cell that represents several peers shows the rarest state', async (t) => {
   const text = frame(madeUpFilm(5_000)).join('\n')
   t.match(text, /^ ·●+$/m)
   t.match(text, /each cell represents \d peers/)
 })
 
-t.test('a tiny screen keeps the caption', async (t) => {
+t.test('the caption stays visible on a tiny screen', async (t) => {
   for (const rows of [1, 3, 8]) {
     for (const columns of [1, 20, 40]) {
       const lines = frame(madeUpFilm(100), { rows, columns })

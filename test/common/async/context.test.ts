@@ -6,19 +6,19 @@ import { outsideRequest } from '../../../lib/common/async/context.js'
 const tenant = new AsyncLocalStorage<string>()
 const read = (): string | undefined => tenant.getStore()
 
-t.test('code outside a request sees no store, also after an await, and the request keeps its own', async (t) => {
+t.test("outsideRequest() hides the caller's async context, even after an await, and restores it", async (t) => {
   await tenant.run('red', async () => {
     t.strictSame(await outsideRequest(async () => [read(), await turn().then(read)]), [undefined, undefined])
     t.equal(read(), 'red')
   })
 })
 
-t.test('a store that one run enters does not reach the next', async (t) => {
+t.test('a store entered in one outsideRequest() call does not leak into the next', async (t) => {
   outsideRequest(() => tenant.enterWith('red'))
   t.strictSame([outsideRequest(read), read()], [undefined, undefined])
 })
 
-t.test('the request that loads the module leaves no store in it', async (t) => {
+t.test('the async context in which the module is loaded does not leak into outsideRequest()', async (t) => {
   const url = new URL('../../../lib/common/async/context.ts?again', import.meta.url).href
   const loaded = (await tenant.run('red', () => import(url))) as { outsideRequest: typeof outsideRequest }
   t.equal(loaded.outsideRequest(read), undefined)

@@ -11,7 +11,7 @@ function policyOf(onError: (error: unknown) => void) {
   return { pauses, timers: { after }, delayMs: 10, maxDelayMs: 35, onError }
 }
 
-t.test('pauses double up to their limit, until the step succeeds', async (t) => {
+t.test('the retry delay doubles up to its maximum, until the operation succeeds', async (t) => {
   const errors: unknown[] = []
   const policy = policyOf((error) => errors.push(error))
   t.equal(await retry(() => (errors.length < 4 ? Promise.reject(errors.length) : Promise.resolve('ok')), policy), 'ok')
@@ -24,7 +24,7 @@ t.test('pauses double up to their limit, until the step succeeds', async (t) => 
   )
 })
 
-t.test('a policy gives up by throwing, without a further pause', async (t) => {
+t.test('a policy that throws ends the retries without another delay', async (t) => {
   const policy = policyOf((cause) => {
     throw new Error('given up', { cause })
   })

@@ -19,14 +19,14 @@ function holders(semaphore: Semaphore, weights: number[]) {
   return { begun, gates, end, outcomes: Promise.allSettled(runs) }
 }
 
-t.test('a semaphore admits a limited number of holders, in the order of their arrival', async (t) => {
+t.test('a semaphore admits a limited number of holders, in FIFO order', async (t) => {
   const { begun, end } = holders(new Semaphore({ maxHolders: 2 }), [0, 0, 0, 0])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(1), [0, 1, 2])
   t.strictSame(await end(0), [0, 1, 2, 3])
 })
 
-t.test('a semaphore admits any weight while there is room, and none behind it', async (t) => {
+t.test('a semaphore admits any weight while below its limit, and then blocks later callers', async (t) => {
   const { begun, end } = holders(new Semaphore({ maxWeight: 10 }), [9, 500, 4, 6, 1])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(0), [0, 1])

@@ -3,7 +3,7 @@ import { TimeLimit } from '../../../lib/common/async/time-limit.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 
-t.test('the earliest end wins, also for a wait that has begun', async (t) => {
+t.test('the earliest deadline wins, even for a wait that is already in progress', async (t) => {
   const sim = new Simulation({ peers: 1 })
   const limit = new TimeLimit(getPeerPort(sim.peers[0]).clock)
   const beganAt = sim.now()

@@ -3,14 +3,14 @@ import { refSystemTimers, every, refTimers } from '../../../lib/common/async/tim
 import { systemClock } from '../../../lib/common/time/clock.js'
 import { ManualTimers } from '../fixtures/manual-timers.js'
 
-t.test('a repeated timer can be ended from within', async (t) => {
+t.test('a repeating timer can be cancelled from its own callback', async (t) => {
   const timers = new ManualTimers()
   let runs = 0
   const end = every(timers, 10, () => ++runs === 2 && end())
   t.strictSame([timers.fire(), timers.fire(), runs, timers.size], [10, 10, 2, 0])
 })
 
-t.test('a timer keeps the process alive only if asked to, and only until it ends', async (t) => {
+t.test('a timer keeps the process alive only on request, and only until it is cancelled', async (t) => {
   const alive = () => process.getActiveResourcesInfo().filter((name) => name === 'Timeout').length
   const before = alive()
   const cancels = [systemClock, refTimers(systemClock), refSystemTimers].map((timers) =>

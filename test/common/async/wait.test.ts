@@ -4,7 +4,7 @@ import t from 'tap'
 import { deferred, settledWithin, sleep, raceTimeout } from '../../../lib/common/async/wait.js'
 import { ManualTimers } from '../fixtures/manual-timers.js'
 
-t.test('a sleep ends after its time, also one that no single timer holds', async (t) => {
+t.test('sleep() supports durations longer than the maximum delay of a single timer', async (t) => {
   const timers = new ManualTimers()
   let hasEnded = false
   void sleep(timers, 2 ** 31 + 4).then(() => (hasEnded = true))
@@ -16,7 +16,7 @@ t.test('a sleep ends after its time, also one that no single timer holds', async
   t.equal(hasEnded, true)
 })
 
-t.test('each end of a wait has its result, and leaves nothing behind', async (t) => {
+t.test('within() settles on a result, error, timeout or abort, and removes its timer and listener', async (t) => {
   for (const [end, expected] of [
     ['result', 7],
     ['error', 'no'],
@@ -35,13 +35,13 @@ t.test('each end of a wait has its result, and leaves nothing behind', async (t)
   }
 })
 
-t.test('a signal that has aborted ends a sleep at once', async (t) => {
+t.test('sleep() resolves immediately if its signal is already aborted', async (t) => {
   const timers = new ManualTimers()
   await sleep(timers, 10, AbortSignal.abort())
   t.equal(timers.size, 0)
 })
 
-t.test('steps that fail count as settled', async (t) => {
+t.test('settledWithin() treats rejected promises as settled', async (t) => {
   const timers = new ManualTimers()
   await settledWithin(timers, 10, [Promise.reject(new Error('no')), Promise.resolve()])
   t.equal(timers.size, 0)

@@ -59,7 +59,7 @@ function nest(count: number, { wrap }: Wrapper, inner: unknown = 1): unknown {
   return Array.from({ length: count }).reduce(wrap, inner)
 }
 
-t.test('the writer accepts a nested value exactly if the reader reads it', async () => {
+t.test('the encoder accepts a nested value if and only if the decoder can read it', async () => {
   const anyWrapper = fc.constantFrom<Wrapper>(...Object.values(wrappers))
   const anyWrappers = fc.array(anyWrapper, { minLength: 100, maxLength: 100 })
   const nearLimit = fc.integer({ min: 94, max: 103 })
@@ -79,7 +79,7 @@ t.test('the writer accepts a nested value exactly if the reader reads it', async
   )
 })
 
-t.test('the reader reads any value that the writer accepts', async () => {
+t.test('the decoder reads any value that the encoder accepts', async () => {
   const all = { withBigInt: true, withDate: true, withMap: true, withSet: true, withTypedArray: true }
   const anything = fc.anything({ ...all, withNullPrototype: true, withSparseArray: true, maxDepth: 3 })
   const name = fc.oneof(fc.constantFrom('__proto__', '__defineGetter__', 'AggregateError', 'TypeError'), anything)
@@ -92,23 +92,23 @@ t.test('the reader reads any value that the writer accepts', async () => {
   )
 })
 
-t.test('a part that occurs twice is checked at its deepest place', async (t) => {
+t.test('an object referenced several times is checked at its deepest position', async (t) => {
   const shared = nest(60, wrappers.array, 'x'.repeat(5_000))
   t.ok(roundTrip([shared, shared, nest(39, wrappers.array, shared)]))
   t.throws(() => roundTrip([shared, shared, nest(40, wrappers.array, shared)]), { code: 'ERR_VALUE' })
 })
 
-t.test('a subclass of a typed array arrives as that typed array', async (t) => {
+t.test('a typed array subclass is decoded as its base class', async (t) => {
   class Pixels extends Uint16Array {}
   t.strictSame(roundTrip(new Pixels([1, 2, 3]).subarray(1)), new Uint16Array([2, 3]))
 })
 
-t.test('the toJSON of an error may return functions and promises, as those of HTTP clients do', async (t) => {
+t.test("an error's toJSON() result may contain functions and promises, as HTTP client errors do", async (t) => {
   const json = { status: 500, adapter: () => 1, pending: Promise.resolve() }
   t.strictSame(roundTrip(Object.assign(new Reported(), { json })), { status: 500, adapter: undefined, pending: {} })
 })
 
-t.test('a lone surrogate becomes one replacement character, in a text of any length and place', async (t) => {
+t.test("a lone surrogate becomes one U+FFFD, regardless of the string's length or position", async (t) => {
   for (const length of [0, 40, 70, 5_000]) {
     const [text, read] = ['\ud800', '\ufffd'].map((last) => `💬${'a'.repeat(length)}${last}`) as [string, string]
     t.equal(roundTrip(text), read)
@@ -119,7 +119,7 @@ t.test('a lone surrogate becomes one replacement character, in a text of any len
   t.ok((roundTrip(range) as RegExp).test('\ud900'), 'a RegExp keeps its meaning')
 })
 
-t.test('many references to one large part are refused before they are encoded', async (t) => {
+t.test('many references to one large value are rejected before encoding', async (t) => {
   const large = 'x'.repeat(1 << 20)
   const parts = [
     large,
@@ -147,7 +147,7 @@ t.test('many references to one large part are refused before they are encoded', 
   t.throws(() => encodeValue(Object.assign([], { length: 2 ** 32 - 1 }), 2 ** 30), early)
 })
 
-t.test('a value that doubles at each level is refused after few steps', async (t) => {
+t.test('a value that doubles at each level is rejected without a full traversal', async (t) => {
   const doubles: readonly ((inner: unknown) => unknown)[] = [
     (inner) => [inner, inner],
     (inner) => ({ a: inner, b: inner }),
@@ -170,7 +170,7 @@ t.test('a value that doubles at each level is refused after few steps', async (t
   }
 })
 
-t.test('each way to send a value delivers the deepest one, and refuses one level more', async (t) => {
+t.test('every API that sends values supports the maximum nesting depth and rejects anything deeper', async (t) => {
   const world = new World()
   const [deepest, tooDeep] = [nest(33, wrappers.map), nest(34, wrappers.map)]
   const [a, b] = (await world.cluster(2, { metadata: deepest })) as [Telepathine, Telepathine]
@@ -204,7 +204,7 @@ t.test('each way to send a value delivers the deepest one, and refuses one level
   await world.stop()
 })
 
-t.test('a job takes the deepest input and result, and refuses one level more', async (t) => {
+t.test('job inputs and results support the maximum nesting depth, and deeper ones are rejected', async (t) => {
   const { work } = await queued(t)
   const deepest = nest(50, wrappers.set)
   work.serve('echo', (value) => value, { durable: true })

@@ -8,7 +8,7 @@ const Outer = Float64Array
 globalThis.Float64Array = runInNewContext('Float64Array') as typeof Float64Array
 const { decodeValue, encodeValue, toOwnedBytes } = await import('../../../lib/common/codec/values.js')
 
-t.test('a typed array keeps its type where the global classes come from two realms', async (t) => {
+t.test('a typed array keeps its type when the global classes come from two realms', async (t) => {
   for (const Class of [Outer, Float64Array]) {
     const copy = decodeValue(toOwnedBytes(encodeValue(new Class([0, 1.5, 2]).subarray(1), 1_000))) as Float64Array
     t.strictSame([copy[Symbol.toStringTag], ...Object.values(copy)], ['Float64Array', 1.5, 2])

@@ -15,7 +15,7 @@ for (const [code, local] of [
   ['({ list: [{ at: new Date(5) }] })', { list: [{ at: new Date(5) }] }],
   ['new (class extends Date { toJSON() { return "own" } })()', 'own'],
 ] as const) {
-  t.test(`${code} of another realm is encoded like that of this one`, async (t) => {
+  t.test(`${code} from another realm is encoded like its local equivalent`, async (t) => {
     t.equal(bytesOf(runInNewContext(code)), bytesOf(local))
   })
 }

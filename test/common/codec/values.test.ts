@@ -16,7 +16,7 @@ function roundTrip(value: unknown): unknown {
   return decodeValue(Uint8Array.from(encodeValue(value, maxBytes)))
 }
 
-t.test('values keep their types', async (t) => {
+t.test('values keep their types through a round trip', async (t) => {
   const values: unknown[] = [
     undefined,
     null,
@@ -66,7 +66,7 @@ t.test('values keep their types', async (t) => {
   t.match(error, { message: 'out', cause: 'why' })
 })
 
-t.test('a text of any length and characters has the bytes of MessagePack', async (t) => {
+t.test('strings of any length and character set are encoded as standard MessagePack', async (t) => {
   const packr = new Packr({ useRecords: false })
   for (const character of ['x', 'é', '語', '💬', '\ud800']) {
     for (const count of [1, 31, 32, 63, 64, 85, 86, 127, 128, 255, 256, 4_095, 4_096, 4_097, 21_845, 65_535, 65_536]) {
@@ -80,7 +80,7 @@ t.test('a text of any length and characters has the bytes of MessagePack', async
   t.equal(encodeValue('x'.repeat(100), 102).length, 102)
 })
 
-t.test('a text has the same bytes alone and in a list, at each border of its size', async (t) => {
+t.test('a string is encoded the same alone as in an array, at every length boundary', async (t) => {
   for (const border of [0x20, 0x100, 4_096, 0x1_0000]) {
     for (const letter of ['a', 'ä', '€', '😀', '\ud800']) {
       const counts = [border, Math.floor(border / Buffer.byteLength(letter))].flatMap((n) => [n - 1, n, n + 1])
@@ -92,7 +92,7 @@ t.test('a text has the same bytes alone and in a list, at each border of its siz
   }
 })
 
-t.test('a text keeps its leading U+FEFF, wherever it is and however long', async (t) => {
+t.test('a string keeps its leading U+FEFF, regardless of its length or position', async (t) => {
   for (const length of [0, 61, 62, 252, 253, 70_000]) {
     for (const text of ['\ufeff', '\ufeff\ufeff'].map((marks) => marks + 'x'.repeat(length))) {
       const value = [text, { [text]: Buffer.from(text) }, new Map([[text, text]]), new Set([text]), 7]
@@ -101,7 +101,7 @@ t.test('a text keeps its leading U+FEFF, wherever it is and however long', async
   }
 })
 
-t.test('it does so too without the native addition of the decoder, as in the package', async (t) => {
+t.test("a leading U+FEFF is also kept without the decoder's native addon, as in the package", async (t) => {
   const codec = import.meta.resolve('../../../lib/common/codec/values.js')
   const program = `import { decodeValue, encodeValue } from '${codec}'
     const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
@@ -111,7 +111,7 @@ t.test('it does so too without the native addition of the decoder, as in the pac
   t.equal((await promisify(execFile)(process.execPath, args)).stdout, 'true\n')
 })
 
-t.test('a text among other bytes is decoded only from its exact range', async (t) => {
+t.test('a string inside a larger buffer is decoded only from its exact byte range', async (t) => {
   for (const text of ['', 'é', 'x'.repeat(100), '語'.repeat(100)]) {
     const encoded = Uint8Array.from(encodeValue(text, maxBytes))
     const memory = Uint8Array.of(0xa1, 0xa1, 0xa1, ...encoded, 0x78, 0x78)
@@ -123,7 +123,7 @@ t.test('a text among other bytes is decoded only from its exact range', async (t
   }
 })
 
-t.test('a value arrives whole behind a head of any length', async (t) => {
+t.test('a value round-trips after a header of any length', async (t) => {
   for (const value of [{ a: 1 }, 'x'.repeat(100), '語'.repeat(4_096), 'x'.repeat(2 << 20)]) {
     for (const headBytes of [255, 256, 1_024, 1_025, 1_284, 20_000]) {
       t.same(decodeValue(encodeValue(value, 4 << 20, headBytes), headBytes), value, `${headBytes}`)
@@ -131,7 +131,7 @@ t.test('a value arrives whole behind a head of any length', async (t) => {
   }
 })
 
-t.test('any JSON value arrives unchanged', async () => {
+t.test('any JSON value round-trips', async () => {
   holds(
     fc.property(fc.jsonValue(), (value) => {
       const expected: unknown = JSON.parse(JSON.stringify(value))
@@ -146,14 +146,14 @@ t.test('encoding a Map leaves the original unchanged', async (t) => {
   t.ok(value.map instanceof Map)
 })
 
-t.test('objects with toJSON arrive as its result, instances as plain objects', async (t) => {
+t.test('objects with toJSON() decode as its result, and class instances as plain objects', async (t) => {
   class Point {
     x = 1
   }
   t.strictSame(roundTrip([new URL('http://a/b'), new Point()]), ['http://a/b', { x: 1 }])
 })
 
-t.test('a toJSON that is no function is data, in any kind of object', async (t) => {
+t.test('a toJSON property that is not a function is treated as data, in any kind of object', async (t) => {
   class Point {
     x = 1
   }
@@ -172,7 +172,7 @@ t.test('a toJSON that is no function is data, in any kind of object', async (t) 
   }
 })
 
-t.test('a value that cannot be encoded is refused with its position', async (t) => {
+t.test('a value that cannot be encoded throws an error with the path to it', async (t) => {
   const loop: { self?: unknown } = {}
   loop.self = loop
   const refused: [unknown, RegExp][] = [
@@ -190,7 +190,7 @@ t.test('a value that cannot be encoded is refused with its position', async (t) 
   for (const [value, message] of refused) t.throws(() => encodeValue(value, maxBytes), { code: 'ERR_VALUE', message })
 })
 
-t.test('a value over the limit is refused', async (t) => {
+t.test('a value over the size limit throws ERR_TOO_LARGE', async (t) => {
   t.equal(encodeValue('x'.repeat(98), 100).length, 100)
   t.throws(() => encodeValue('x'.repeat(99), 100), {
     code: 'ERR_TOO_LARGE',
@@ -207,7 +207,7 @@ t.test('the encoder releases its buffer after a large value', async (t) => {
   t.ok(asTransientBytes(encodeValue('small', maxBytes)).buffer.byteLength <= 1 << 20)
 })
 
-t.test('the encoder leaves the requested bytes free', async (t) => {
+t.test('the encoder reserves the requested number of header bytes', async (t) => {
   const bytes = encodeValue({ a: 1 }, maxBytes, 7)
   t.equal(bytes.length, 7 + encodeValue({ a: 1 }, maxBytes).length)
   t.strictSame(decodeValue(Uint8Array.from(encodeValue({ a: 1 }, maxBytes, 7)), 7), { a: 1 })
@@ -220,13 +220,13 @@ t.test('decoded buffers are copies', async (t) => {
   t.strictSame(bytes, before)
 })
 
-t.test('a key named __proto__ pollutes no prototype', async (t) => {
+t.test('a key named __proto__ does not pollute prototypes', async (t) => {
   const value = roundTrip(JSON.parse('{"__proto__":{"polluted":1}}')) as Record<string, unknown>
   t.equal(Object.getPrototypeOf(value), Object.prototype)
   t.equal(value['polluted'], undefined)
 })
 
-t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extensions, trailing bytes', async (t) => {
+t.test('rejects wrong lengths, deep nesting, unknown extensions and trailing bytes', async (t) => {
   const hostile = [
     [],
     [0xc1],
@@ -259,7 +259,7 @@ t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extension
   }
 })
 
-t.test('any bytes are decoded or refused with a coded error', async () => {
+t.test('arbitrary bytes either decode or throw ERR_VALUE', async () => {
   holds(
     fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
       try {

@@ -41,12 +41,12 @@ async function writesAll(t: Test): Promise<void> {
   await t.rejects(createDurableFile(path, 'wx', 0o600), { code: 'EEXIST' })
 }
 
-t.test("a file gets content, mode and time with the handles of Plug'n'Play", async (t) => {
+t.test("writes content, mode and mtime even with the limited file handles of Yarn Plug'n'Play", async (t) => {
   openWithout(t, 'sync', 'utimes')
   await writesAll(t)
 })
 
-t.test('under the permission model, each write waits for the disk', async (t) => {
+t.test('under the Node.js permission model, files are opened with O_SYNC', async (t) => {
   Object.assign(process, { permission: {} })
   t.teardown(() => void Reflect.deleteProperty(process, 'permission'))
   const opened = openWithout(t, 'sync', 'utimes', 'chmod', 'chown')

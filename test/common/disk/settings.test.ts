@@ -11,7 +11,7 @@ const json = JSON.stringify(settings, null, 2)
 const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le')
 const latin1 = (text: string): Buffer => Buffer.from(text, 'latin1')
 
-t.test('reads the same settings from every encoding and syntax that editors save', async (t) => {
+t.test('reads the same settings from every encoding and syntax variant that editors produce', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const forms: Record<string, string | Buffer> = {
     clean: json,
@@ -33,7 +33,7 @@ t.test('reads the same settings from every encoding and syntax that editors save
   }
 })
 
-t.test('a value in another encoding is read, with a warning that names file and line', async (t) => {
+t.test('a non-UTF-8 value is read, with a warning that gives the file and line', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   for (const text of [json, json.replaceAll('\n', '\r\n')]) {
     await writeFile(file, latin1(text))
@@ -43,7 +43,7 @@ t.test('a value in another encoding is read, with a warning that names file and 
   }
 })
 
-t.test('names file, line and remedy for what it cannot read', async (t) => {
+t.test('errors for invalid settings give the file and, where possible, the line and the fix', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const faults: readonly [content: string | Buffer, message: RegExp][] = [
     [latin1(json.replace(',', '')), /settings\.json must be UTF-8, got byte 0xFC on line 2: save it as UTF-8$/],
@@ -58,13 +58,13 @@ t.test('names file, line and remedy for what it cannot read', async (t) => {
   await t.rejects(readSettings(`${file}.not`), { code: 'ENOENT' })
 })
 
-t.test('ignores damage outside the requested part', async (t) => {
+t.test('ignores encoding errors outside the requested part of the file', async (t) => {
   const file = join(t.testdir(), 'package.json')
   await writeFile(file, latin1('{ "author": "Jürgen", "wanted": 7 }'))
   t.equal(await readSettings(file, (content) => (content as { wanted: number }).wanted), 7)
 })
 
-t.test('reads a single backslash in a pattern or a path as itself, with a warning that names the line', async (t) => {
+t.test('treats a single backslash in a pattern or path as a literal, and warns with the line number', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const { raw } = String
   for (const meant of [
@@ -89,14 +89,14 @@ t.test('reads a single backslash in a pattern or a path as itself, with a warnin
   await warningsOf(() => t.rejects(readSettings(file), /at 1:\d+; write a backslash before a closing quote as \\\\$/))
 })
 
-t.test('reads correct escapes and numbers as JSON does, without a warning', async (t) => {
+t.test('reads valid escapes and numbers as JSON does, without a warning', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const content = { data: 'D:\\data\\new', text: 'a\n\t"b"\u0001 // 12345678901234567890', size: 2 ** 53 }
   await writeFile(file, JSON.stringify(content))
   t.strictSame(await warningsOf(async () => t.strictSame(await readSettings(file), content)), [])
 })
 
-t.test('keeps all digits of a long integer, with a warning that does not show them', async (t) => {
+t.test('reads an overlong integer as a string, with a warning that does not reveal it', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const token = '12345678901234567890'
   await writeFile(file, `{ "token": ${token} }`)

@@ -123,7 +123,7 @@ async function useAdditions(
 }
 
 for (const { version, commit } of releases) {
-  t.test(`the files that ${version} wrote can be read completely`, async (t) => {
+  t.test(`reads all files written by release ${version}`, async (t) => {
     const folder = await copyOf(t, commit.slice(0, 7))
     const snapshot = new Snapshot(join(folder, 'snapshot.json'), new World().clock, unwritten, t.error)
     t.match(await snapshot.load(), { incarnation: /^17\d{11}$/, peers: ['127.0.0.1:21901'] })
@@ -145,7 +145,7 @@ for (const { version, commit } of releases) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`jobs that ${version} stored in a folder run, and their outcomes are found`, async (t) => {
+  t.test(`runs the jobs and finds the outcomes that release ${version} stored in a directory`, async (t) => {
     const folder = t.testdir()
     await extract({ file: join(written, commit.slice(0, 7), 'queue.tar.gz'), cwd: folder })
     const additions = commit === firstRelease.commit ? 'absent' : 'used'
@@ -156,7 +156,7 @@ for (const { version, commit } of releases) {
 
 for (const { version, commit } of releases.filter(isLater)) {
   const options = { skip: noPostgres ?? false, timeout: 120_000 }
-  t.test(`a restored dump of a queue that ${version} stored on PostgreSQL opens whole`, options, async (t) => {
+  t.test(`reads everything in a restored PostgreSQL dump of a queue from release ${version}`, options, async (t) => {
     const folder = t.testdir()
     await extract({ file: join(written, commit.slice(0, 7), 'postgres.tar.gz'), cwd: folder })
     const server = await postgres()
@@ -167,7 +167,7 @@ for (const { version, commit } of releases.filter(isLater)) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} runs jobs that the sources stored in a folder`, async (t) => {
+  t.test(`release ${version} runs jobs that the current code stored in a directory`, async (t) => {
     const folder = t.testdir()
     const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
     const sources = join(import.meta.dirname, '../../../lib')
@@ -184,7 +184,7 @@ for (const { version, commit } of releases) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} reads the files that the sources write`, async (t) => {
+  t.test(`release ${version} reads the files that the current code writes`, async (t) => {
     const old = {
       ...(await releasedModule<{ Snapshot: typeof Snapshot }>(commit, 'host', 'snapshot.js')),
       ...(await releasedModule<Record<'Trust' | 'ManifestVerifier', Verifier>>(commit, 'apps', 'manifest.js')),

@@ -12,7 +12,7 @@ import { World } from '../../fixtures/world.js'
 import { contentOf, Disks, hour } from '../../maps/fixtures/persistent.js'
 import { copyOf, unwritten, writtenShared } from '../fixtures/written.js'
 
-t.test('a file of a later release is refused and stays unchanged', async (t) => {
+t.test('a file from a newer release is rejected and left unchanged', async (t) => {
   const text = JSON.stringify({ format: 2, release: '1.4.0', incarnation: 'of another kind' })
   const path = join(t.testdir({ file: text }), 'file')
   const message = (kind: string): string => `${kind} ${path} must have format 1, got 2: use telepathine 1.4.0 or later`
@@ -28,7 +28,7 @@ t.test('a file of a later release is refused and stays unchanged', async (t) => 
   t.equal(await readFile(path, 'utf8'), `[${text}]`)
 })
 
-t.test('an app store of a later release is refused, and nothing in it is removed', async (t) => {
+t.test('an app store from a newer release is rejected, and nothing in it is removed', async (t) => {
   const verifier = new ManifestVerifier([], 'telepathine')
   const files = {
     'format.json': JSON.stringify({ format: 2, release: '1.4.0' }),
@@ -54,13 +54,13 @@ t.test('an app store of a later release is refused, and nothing in it is removed
   }
 })
 
-t.test('an invalid format is refused without repeating its text', async (t) => {
+t.test('an invalid format is rejected without echoing an invalid release string', async (t) => {
   const remedy = /got "x": use the release of telepathine that wrote it$/
   t.throws(() => checkFormat('orders', 'a', { format: 'x', release: '\u001b[31m' }), { message: remedy })
   for (const content of [undefined, null, 7, {}, [], currentFormat('orders')]) checkFormat('orders', 'a', content)
 })
 
-t.test('a failed write is reported once, with the file, and repeated until it succeeds', async (t) => {
+t.test('a failed write is reported once with its path, and retried until it succeeds', async (t) => {
   const folder = join(t.testdir(), 'missing')
   const path = join(folder, 'file')
   const world = new World()
@@ -89,7 +89,7 @@ t.test('a failed write is reported once, with the file, and repeated until it su
   t.notOk(existsSync(path), 'a file that was closed is left alone')
 })
 
-t.test('format 1 of persistShared opens with its values, writers, expiry and tombstones', async (t) => {
+t.test('persistShared format 1 loads with its values, writers, expiry times and tombstones', async (t) => {
   const disks = new Disks(t)
   await cp(join(writtenShared, '1'), disks.path('a'), { recursive: true })
   disks.wallErrorMs = Date.UTC(2027, 0, 10) - Date.now()

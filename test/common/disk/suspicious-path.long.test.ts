@@ -58,7 +58,7 @@ const settings: Record<string, (path: string, peer: Telepathine) => unknown> = {
 }
 
 for (const [name, open] of Object.entries(settings)) {
-  t.test(`${name} warns once without a logger, and only about a mistaken path`, async (t) => {
+  t.test(`even without a logger, ${name} warns once about a suspicious path but not a normal one`, async (t) => {
     await enterNewDirectory(t)
     for (const path of ['"/x"', 'x\r', 'file:x', "kid's x"]) {
       mkdirSync(path, { recursive: true, mode: 0o700 })
@@ -75,7 +75,7 @@ for (const [name, open] of Object.entries(settings)) {
   })
 }
 
-t.test('URLs that spell out an unusual name get no warning', async (t) => {
+t.test('file URLs with unusual names cause no warning', async (t) => {
   const url = pathToFileURL(join(await enterNewDirectory(t), '"x"'))
   const peer = await new Telepathine(0).start().ready()
   const warnings = await warningsOf(async () => {
@@ -86,7 +86,7 @@ t.test('URLs that spell out an unusual name get no warning', async (t) => {
   t.same(warnings, [])
 })
 
-t.test('a peer logs the directory that it resolved when it was created, and still uses a mistaken one', async (t) => {
+t.test('a peer resolves its directory on creation, logs it, and uses it even if it looks wrong', async (t) => {
   const first = await enterNewDirectory(t)
   const lines = { warn: [] as string[], info: [] as string[] }
   const logger = { warn: (line: string) => lines.warn.push(line), info: (line: string) => lines.info.push(line) }

@@ -8,7 +8,7 @@ function warningFor(path: string): string | undefined {
   return mistake && formatReport(mistake)
 }
 
-t.test('a warning names the setting, the directory in use and the remedy', async (t) => {
+t.test('the warning names the setting, the directory in use and the fix', async (t) => {
   const cases = {
     'the quotes': ['"/data"', "'/data'", '"/data', '"/data"/shared', "'/data'/shared", '/app/"/data"', '"C:\\data"'],
     'the surrounding whitespace': [' /data', '/data ', '/data\r', '/data\n', '\t/data', '\uFEFF/data', ' '],
@@ -27,7 +27,7 @@ t.test('a warning names the setting, the directory in use and the remedy', async
   }
 })
 
-t.test('ordinary paths get no warning', async (t) => {
+t.test('ordinary paths cause no warning', async (t) => {
   const names = ['', '.', './data', '/my data/a b', "/home/o'brien", "/home/james'", "'90s", "'90s/kid's", '/a/the "b"']
   const prefixes = ['file', 'file/x', 'files:x', 'profile:x', '/srv/file:x']
   const windows = ['C:\\Program Files\\data', 'C:/data', 'F:data', '\\\\server\\share', '\\\\?\\C:\\data']
@@ -39,7 +39,7 @@ t.test('a warning contains no control characters', async (t) => {
   t.match(warningFor('"/a\nforged\r\u001b[2J\u009b\u2028\u202e"'), /^[ -~]+$/)
 })
 
-t.test('a warning hides a misplaced secret', async (t) => {
+t.test('the warning redacts a secret that was passed as a path', async (t) => {
   const secrets = [
     'postgres://me:pass SECRET@host/db',
     'nats://SECRET@host',
@@ -52,6 +52,6 @@ t.test('a warning hides a misplaced secret', async (t) => {
   t.notMatch(warningFor(`"${'0123456789abcdef'.repeat(2)}"`), 'abcdef')
 })
 
-t.test('the parts that other peers see do not contain the path', async (t) => {
+t.test('the fields that other peers can see do not contain the path', async (t) => {
   t.notMatch(JSON.stringify({ ...getPathWarning('option data', '"/private"'), detail: '' }), 'private')
 })

@@ -12,7 +12,7 @@ const fingerprint = (pem: string | Uint8Array): string => {
   return createPrivateKey(text).export({ type: 'pkcs8', format: 'der' }).toString('hex')
 }
 
-t.test('a key is the same in every form that editors and shells save', async (t) => {
+t.test('a PEM key is read the same in every form that editors and shells produce', async (t) => {
   const forms: Record<string, string> = {
     'a byte-order mark': `\uFEFF${key}`,
     'line ends of Windows': key.replaceAll('\n', '\r\n'),
@@ -34,13 +34,13 @@ t.test('a key is the same in every form that editors and shells save', async (t)
   t.equal(fingerprint(normalizePEM(await readPEM(file))), fingerprint(key), 'notes in another encoding')
 })
 
-t.test('certificates in one text stay apart', async (t) => {
+t.test('multiple certificates in one string stay separate', async (t) => {
   const both = ['one.pem', 'authority.pem'].map((name) => readFileSync(join(tls, name), 'utf8')).join('')
   t.equal(normalizePEM(both.replaceAll('\n', '\r')), both)
   t.equal(normalizePEM(both.replaceAll('\n', ' ')), both)
 })
 
-t.test('an authority that OpenSSL would not have read is not trusted beside others', async (t) => {
+t.test('a commented-out or indented CA that OpenSSL would skip does not become trusted', async (t) => {
   const read = (name: string): string => readFileSync(join(tls, name), 'utf8')
   const [one, other] = [read('one.pem'), read('authority.pem')]
   for (const mark of ['# ', '#', '  ', '// ']) {
@@ -50,12 +50,12 @@ t.test('an authority that OpenSSL would not have read is not trusted beside othe
   }
 })
 
-t.test('a clean PEM and other text stay unchanged', async (t) => {
+t.test('valid PEM and non-PEM input are returned unchanged', async (t) => {
   const der = createPrivateKey(key).export({ type: 'pkcs8', format: 'der' })
   for (const given of [key, Buffer.from(key), der, '', 'no key']) t.equal(normalizePEM(given), given)
 })
 
-t.test('only matching quotes are removed, and only once', async (t) => {
+t.test('surrounding whitespace and matching quotes are removed, but unmatched quotes are kept', async (t) => {
   for (const text of ['"a b"', ' a b\r\n', '\uFEFFa b', "'a b'\n"]) {
     t.equal(trimAndUnquote(text), 'a b', JSON.stringify(text))
   }

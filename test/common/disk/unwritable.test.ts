@@ -3,7 +3,7 @@ import { explainWriteError } from '../../../lib/common/disk/unwritable.js'
 
 const failure = (code: string, syscall: string): Error => Object.assign(new Error(code), { code, syscall })
 
-t.test('names a read-only disk, also behind the ENOENT of mkdir', async (t) => {
+t.test('suggests a read-only disk for EROFS, and for ENOENT from mkdir', async (t) => {
   t.equal(explainWriteError(failure('ENOENT', 'mkdir')), 'its disk may be read-only (ENOENT)')
   t.equal(explainWriteError(failure('EROFS', 'open')), 'its disk may be read-only (EROFS)')
   t.equal(explainWriteError(failure('ENOENT', 'open')), 'Error: ENOENT')

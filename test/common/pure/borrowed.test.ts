@@ -7,7 +7,7 @@ import { tune } from '../../fixtures/checks.js'
 const isOverwritten = (bytes: BorrowedBytes): boolean => Array.from(bytes).every((byte) => byte === 0xc1)
 const values = [{ a: 1 }, 'x'.repeat(100), 'x'.repeat(3_000)]
 
-t.test('the encoder overwrites its bytes at its next use, and when other code can run', async (t) => {
+t.test('in self-check mode, borrowed encoder bytes are overwritten on the next use or after an await', async (t) => {
   tune(t, true)
   for (const value of values) {
     // @ts-expect-error borrowed bytes cannot be kept as owned ones
@@ -20,7 +20,7 @@ t.test('the encoder overwrites its bytes at its next use, and when other code ca
   }
 })
 
-t.test('a writer overwrites the bytes that it lent at its next loan', async (t) => {
+t.test('in self-check mode, a writer overwrites borrowed bytes on the next lend()', async (t) => {
   tune(t, true)
   const writer = new Writer()
   writer.text('a longer text')
@@ -32,20 +32,23 @@ t.test('a writer overwrites the bytes that it lent at its next loan', async (t) 
 
 for (const isOn of [false, true]) {
   for (const maxScratchBytes of [1_024, 8_192, 1 << 20]) {
-    t.test(`owned bytes stay valid: checks ${isOn}, buffers released above ${maxScratchBytes}`, async (t) => {
-      tune(t, isOn, { maxScratchBytes })
-      const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
-      const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))
-      await Promise.resolve()
-      t.strictSame(
-        owned.map((bytes) => decodeValue(bytes)),
-        all,
-      )
-    })
+    t.test(
+      `owned bytes stay valid (self-checks: ${isOn}, scratch buffer limit: ${scratchBytesMax} bytes)`,
+      async (t) => {
+        tune(t, isOn, { maxScratchBytes })
+        const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
+        const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))
+        await Promise.resolve()
+        t.strictSame(
+          owned.map((bytes) => decodeValue(bytes)),
+          all,
+        )
+      },
+    )
   }
 }
 
-t.test('a decoded value shares no memory with its bytes', async (t) => {
+t.test('a decoded value shares no memory with its encoded bytes', async (t) => {
   const value = [Buffer.from('abc'), Uint8Array.of(1), Float64Array.of(1.5), Uint8Array.of(2).buffer]
   const bytes = encodeValue(value, 1_000)
   const [decoded, expected] = [decodeValue(bytes), decodeValue(toOwnedBytes(bytes))]

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { dropOldest } from '../../../lib/common/pure/bounded.js'
 
-t.test('drops the oldest item, and nothing while there is room', async (t) => {
+t.test('drops the oldest item only when the collection exceeds its limit', async (t) => {
   const set = new Set<number>()
   const map = new Map<number, string>()
   for (let i = 0; i < 10; i++) {

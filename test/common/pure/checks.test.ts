@@ -30,13 +30,13 @@ function checkedItems(changes: number): number {
   return items
 }
 
-t.test('the checks of a table take constant time for each change', async (t) => {
+t.test('table self-checks take amortized constant time per change', async (t) => {
   tune(t, true)
   const items = checkedItems(10_000)
   t.ok(items >= 5_000 && items <= 20_000, `${items} items`)
 })
 
-t.test('no table is checked outside of the self-check mode', async (t) => {
+t.test('tables are not checked outside self-check mode', async (t) => {
   tune(t, false)
   t.equal(checkedItems(10_000), 0)
 })
@@ -92,7 +92,7 @@ const damages: Record<string, () => (i: number) => unknown> = {
 }
 
 for (const [invariant, damage] of Object.entries(damages)) {
-  t.test(`a damaged table reports that this no longer holds: ${invariant}`, async (t) => {
+  t.test(`self-checks detect a violation of the invariant: ${invariant}`, async (t) => {
     tune(t, true)
     const change = damage()
     t.throws(
@@ -104,14 +104,14 @@ for (const [invariant, damage] of Object.entries(damages)) {
   })
 }
 
-t.test('bytes cannot be written past the end of their target, in any mode', async (t) => {
+t.test('out-of-bounds copies and writes throw even outside self-check mode', async (t) => {
   tune(t, false)
   t.throws(() => copyBytes(value, 0, 3, new Uint8Array(4), 2), /broken invariant/)
   t.throws(() => copyBytes(value, 0, 4, new Uint8Array(4), 0), /broken invariant/)
   t.throws(() => writeText('éé', new Uint8Array(3), 0), /broken invariant/)
 })
 
-t.test('timers stay in order when their owner cancels many while they are due', async (t) => {
+t.test('timers stay consistent when an expiry callback cancels other timers, including due ones', async (t) => {
   tune(t, true)
   const expiry = new Expiry()
   const cancelling = { expire: () => timers.forEach((timer) => expiry.cancel(timer)) }

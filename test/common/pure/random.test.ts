@@ -15,7 +15,7 @@ t.test('the same seed gives the same sequence, and another seed a different one'
   t.not(numbers(1)[0], numbers(1 + 2 ** 32)[0], 'all 53 bits of the seed count')
 })
 
-t.test('the sequence of a seed is fixed, so that reported seeds stay useful', async (t) => {
+t.test("a seed's sequence never changes, so that reported seeds stay reproducible", async (t) => {
   t.same(numbers(42, 4), [1849552023, 4223452576, 118919111, 3893884377])
 })
 
@@ -35,7 +35,7 @@ t.test('numbers are in range and evenly distributed', async (t) => {
   t.equal(random.below(1), 0)
 })
 
-t.test('forks are independent', async (t) => {
+t.test('forked generators are independent of their parent and of each other', async (t) => {
   const [a, b] = [seededRandom(1), seededRandom(1)]
   const [forkA, forkB] = [a.fork('x'), b.fork('x')]
   for (let i = 0; i < 100; i++) forkA.unit()
@@ -45,7 +45,7 @@ t.test('forks are independent', async (t) => {
   t.not(seededRandom(1).fork('y').unit(), seededRandom(1).fork('x').unit())
 })
 
-t.test('chance 0 never happens and chance 1 always does', async (t) => {
+t.test('happens() follows its probability: never for 0, and always for 1', async (t) => {
   const random = seededRandom(3)
   for (let i = 0; i < 100; i++) {
     assert.equal(randomChance(random, 0), false)
@@ -55,7 +55,7 @@ t.test('chance 0 never happens and chance 1 always does', async (t) => {
   t.ok(Math.abs(often - 3_000) < 150, String(often))
 })
 
-t.test('shuffle keeps all items, works in place, and gives any order', async (t) => {
+t.test('shuffle() works in place, keeps all items and produces every order equally often', async (t) => {
   holds(
     fc.property(fc.array(fc.nat()), fc.nat(), (items, seed) => {
       const copy = [...items]
@@ -76,7 +76,7 @@ t.test('shuffle keeps all items, works in place, and gives any order', async (t)
   for (const [order, count] of orders) t.ok(Math.abs(count - 1_000) < 150, `${order}: ${count}`)
 })
 
-t.test('pick returns any of the items, and undefined if there are none', async (t) => {
+t.test('pick() can return any item, and returns undefined for an empty array', async (t) => {
   const random = seededRandom(2)
   t.equal(pick(random, []), undefined)
   t.same([...new Set(Array.from({ length: 100 }, () => pick(random, [1, 2, 3])))].sort(), [1, 2, 3])

@@ -9,7 +9,7 @@ function* counting(done: string[], name: string, count: number): Steps {
   }
 }
 
-t.test('a small task is done at once, and a large one in slices, before the next', async (t) => {
+t.test('a small task runs immediately, and a large one runs in slices before the next task starts', async (t) => {
   tune(t, true, { sliceSteps: 3 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.add(counting(done, 'a', 1))
@@ -25,7 +25,7 @@ t.test('a small task is done at once, and a large one in slices, before the next
   t.strictSame([done, slices.isIdle], [['c2', 'c3'], true])
 })
 
-t.test('work that comes faster than a slice in each turn does not pile up', async (t) => {
+t.test('work does not pile up even if more than one slice of it arrives per event loop iteration', async (t) => {
   tune(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.add(counting(done, 'a', 20))
@@ -36,7 +36,7 @@ t.test('work that comes faster than a slice in each turn does not pile up', asyn
   t.strictSame([done.length, done.indexOf('later'), slices.isIdle], [70, 20, true])
 })
 
-t.test('input from before a task does not enlarge its slices', async (t) => {
+t.test('input received before a task was added does not enlarge its slices', async (t) => {
   tune(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.extendNextSlice(100)
@@ -45,7 +45,7 @@ t.test('input from before a task does not enlarge its slices', async (t) => {
   t.equal(done.length, 4)
 })
 
-t.test('a step with a long key counts as several, and keys outside a step count for nothing', async (t) => {
+t.test('a step with a long key costs several steps, and keys charged outside a step cost nothing', async (t) => {
   tune(t, true, { sliceSteps: 8 })
   const doneInOneSlice = (keyBytes: number): number => {
     let done = 0

@@ -19,7 +19,7 @@ function machine() {
   return { at, pass, suspend, time }
 }
 
-t.test('every suspend of the machine counts as elapsed time', async (t) => {
+t.test('time spent in system suspend is included in elapsed time', async (t) => {
   const { pass, suspend, time } = machine()
   pass(100)
   t.equal(time.now(), 1_100)
@@ -31,7 +31,7 @@ t.test('every suspend of the machine counts as elapsed time', async (t) => {
   t.equal(time.now(), 24_160)
 })
 
-t.test('setting the wall clock changes nothing, and does not hide a later suspend', async (t) => {
+t.test('changing the wall clock neither affects elapsed time nor hides a later suspend', async (t) => {
   const { at, pass, suspend, time } = machine()
   at.wall += 3_600_000
   pass(30)

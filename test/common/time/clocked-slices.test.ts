@@ -20,14 +20,14 @@ function sample() {
   return { slices, done, counts }
 }
 
-t.test('steps run in order, a slice in each later turn', async (t) => {
+t.test('steps run in order, one slice per event loop iteration, starting with the next', async (t) => {
   const { slices, done, counts } = sample()
   slices.addEach(all.slice(0, 300), (i) => done.push(i))
   for (const i of all.slice(300)) slices.add(() => done.push(i))
   t.strictSame([await counts(), done], [[0, 200, 400, 600], all])
 })
 
-t.test('asynchronous steps take several turns, even if they resolve at once', async (t) => {
+t.test('async steps are spread across event loop iterations, even if they resolve immediately', async (t) => {
   const { slices, done, counts } = sample()
   const results = slices.map(all, async (i) => done.push(i) - 1)
   t.strictSame([await counts(), await results], [[200, 400, 600], all])

@@ -45,7 +45,7 @@ function newDeadlines(onDue: (item: Item) => void) {
   return { clock, deadlines: new Deadlines<Item>(clock as unknown as Clock, onDue) }
 }
 
-t.test('each item is reported once, when it is due, the earliest first; removed items are not', async () => {
+t.test('each item is reported once when it is due, earliest first, unless it was removed', async () => {
   const step = fc.oneof(
     fc.record({ add: fc.nat(5_000) }),
     fc.record({ remove: fc.nat(50) }),
@@ -87,7 +87,7 @@ t.test('an item without a deadline starts no timer', async (t) => {
   t.equal(clock.timers.size, 0)
 })
 
-t.test('an item that is removed while others are reported is not reported', async (t) => {
+t.test("a due item is not reported if an earlier item's callback removes it", async (t) => {
   const second = new Item(2)
   const reported: Item[] = []
   const { clock, deadlines } = newDeadlines((item) => {
@@ -101,7 +101,7 @@ t.test('an item that is removed while others are reported is not reported', asyn
   t.strictSame(reported, [first])
 })
 
-t.test('stop ends the timer, and the next item starts it again', async (t) => {
+t.test('stop() cancels the timer, and adding an item restarts it', async (t) => {
   const reported: Item[] = []
   const { clock, deadlines } = newDeadlines((item) => reported.push(item))
   deadlines.add(new Item(10))

@@ -2,7 +2,7 @@ import t from 'tap'
 import { TimerCoalescer } from '../../../lib/common/time/timer-coalescer.js'
 import { StallDetector } from '../../../lib/common/time/stall-detector.js'
 
-t.test('a recovery ends although the process stalls before each timer', async (t) => {
+t.test('stall recovery finishes even if the process stalls again before every timer', async (t) => {
   let now = 0
   let due = (): void => undefined
   const after = (_: number, run: () => void) => {

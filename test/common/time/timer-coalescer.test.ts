@@ -29,7 +29,7 @@ function setUp() {
   return { pulse, seen, repeat, pass, timersSet: () => timersSet }
 }
 
-t.test('checks need no wake-up of their own beside heartbeats', async (t) => {
+t.test('timers piggyback on heartbeats instead of causing their own wake-ups', async (t) => {
   for (const beatEveryMs of [475, 500, 525]) {
     const { seen, repeat, pass } = setUp()
     repeat(1_000)
@@ -39,7 +39,7 @@ t.test('checks need no wake-up of their own beside heartbeats', async (t) => {
   }
 })
 
-t.test('a check runs without beats, and frequent beats do not hurry it much', async (t) => {
+t.test('a timer still fires without heartbeats, and only slightly early with frequent ones', async (t) => {
   for (const [beatEveryMs, ranAt] of [
     [Infinity, 1_280],
     [1, 720],
@@ -51,14 +51,14 @@ t.test('a check runs without beats, and frequent beats do not hurry it much', as
   }
 })
 
-t.test('a cancelled check never runs', async (t) => {
+t.test('a cancelled timer never fires', async (t) => {
   const { seen, repeat, pass } = setUp()
   repeat(1_000)()
   pass(5_000, 500)
   t.strictSame(seen, { ranAt: [], ownWakes: 0 })
 })
 
-t.test('checks set no timer while beats are promised in time', async (t) => {
+t.test('no system timer is set if the next heartbeat is scheduled soon enough', async (t) => {
   for (const beatEveryMs of [475, 500, 525]) {
     const { pulse, seen, repeat, pass, timersSet } = setUp()
     pulse.notifyAwake(0, beatEveryMs)
@@ -69,7 +69,7 @@ t.test('checks set no timer while beats are promised in time', async (t) => {
   }
 })
 
-t.test('a check runs in time if the promised beat is too late, or is withdrawn', async (t) => {
+t.test('a timer still fires if the scheduled heartbeat is postponed or cancelled', async (t) => {
   for (const withdraws of [false, true]) {
     const { pulse, seen, repeat, pass } = setUp()
     pulse.notifyAwake(0, 500)
@@ -81,7 +81,7 @@ t.test('a check runs in time if the promised beat is too late, or is withdrawn',
   }
 })
 
-t.test('a repeated check keeps its rhythm at any rate of beats, until it is cancelled', async (t) => {
+t.test('a repeating timer keeps its interval at any heartbeat rate, until it is cancelled', async (t) => {
   for (const beatEveryMs of [1, 475, 525, Infinity]) {
     for (const ms of [10, 1_000]) {
       const { pulse, pass } = setUp()

@@ -12,7 +12,7 @@ async function next(value: unknown, timeZone: string | undefined, from: string, 
   return times
 }
 
-t.test('a cron expression follows its time zone through both changes of the clock', async (t) => {
+t.test('a cron expression follows its time zone through both daylight saving time changes', async (t) => {
   const [spring, autumn] = ['2026-03-28T12:00Z', '2026-10-24T12:00Z']
   t.strictSame(await next('0 3 * * *', 'Europe/Berlin', spring, 2), ['2026-03-29T01:00', '2026-03-30T01:00'])
   t.strictSame(await next('30 2 * * *', 'Europe/Berlin', spring, 2), ['2026-03-29T01:00', '2026-03-30T00:30'])
@@ -20,20 +20,20 @@ t.test('a cron expression follows its time zone through both changes of the cloc
   t.strictSame(await next('0 3 * * *', undefined, spring, 1), ['2026-03-29T03:00'], 'UTC on every machine')
 })
 
-t.test('an interval has the same times in every process, and a date one time', async (t) => {
+t.test('an interval is aligned to the same times in every process, and a date fires once', async (t) => {
   const from = '2026-01-01T00:00:30Z'
   t.strictSame(await next(60_000, undefined, from, 2), ['2026-01-01T00:01', '2026-01-01T00:02'])
   t.strictSame(await next(new Date('2026-02-01T00:00Z'), undefined, from, 2), ['2026-02-01T00:00'])
 })
 
-t.test('invalid times are refused', async (t) => {
+t.test('invalid schedules and time zones are rejected', async (t) => {
   const invalid = ['nope', '', '61 * * * *', '2026-01-01T00:00:00', 5, 1.5e3 + 0.5, Infinity, null, new Date(NaN), {}]
   for (const value of invalid) await t.rejects(parseSchedule(value, undefined, now), { code: 'ERR_OPTION' })
   await t.rejects(parseSchedule('* * * * *', 'Mars/Olympus', now), { code: 'ERR_OPTION', message: /^timeZone must be/ })
   await t.rejects(parseSchedule(60_000, 'Europe/Berlin', now), { code: 'ERR_OPTION', message: /^timeZone must be/ })
 })
 
-t.test('lists and ranges of hours are neither skipped nor repeated when the clock changes', async (t) => {
+t.test('lists and ranges of hours are neither skipped nor repeated at daylight saving time changes', async (t) => {
   const [spring, autumn] = ['2026-03-28T22:00Z', '2026-10-24T22:00Z']
   t.strictSame(await next('0 2,14 * * *', 'Europe/Berlin', spring, 2), ['2026-03-29T01:00', '2026-03-29T12:00'])
   t.strictSame(await next('0 2,14 * * *', 'Europe/Berlin', autumn, 2), ['2026-10-25T00:00', '2026-10-25T13:00'])
@@ -42,7 +42,7 @@ t.test('lists and ranges of hours are neither skipped nor repeated when the cloc
   t.strictSame(await next('0 * * * *', 'Europe/Berlin', autumn, 4), hourly, 'a wildcard follows the real time')
 })
 
-t.test('a step with only a first value runs to the end of its field', async (t) => {
+t.test("a cron step with only a start value, such as 5/15, runs to the end of its field's range", async (t) => {
   const spellings = {
     '0/15 * * * *': '0-59/15 * * * *',
     '5/20 1,2/6 1/10 FEB/3 MON/2': '5-59/20 1,2-23/6 1-31/10 FEB-12/3 MON-6/2',
@@ -58,7 +58,7 @@ t.test('a step with only a first value runs to the end of its field', async (t) 
   await t.rejects(parseSchedule('60/5 * * * *', undefined, now), { code: 'ERR_OPTION', message: /got "60\/5 / })
 })
 
-t.test('an expression without any time is refused', async (t) => {
+t.test('a cron expression that can never match is rejected', async (t) => {
   for (const cron of ['0 0 31 4 *', '0 0 30 2 *', '0 0 0 29 2 * 2027']) {
     await t.rejects(parseSchedule(cron, undefined, now), { code: 'ERR_OPTION', message: /an existing date/ }, cron)
   }

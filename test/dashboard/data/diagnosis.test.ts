@@ -19,7 +19,7 @@ function update(
 
 const three = ['a:1', 'b:1', 'c:1'].map((name) => peer(name))
 
-t.test('a cluster without problems is good, also one of a single peer; a refusing seed is an error', async (t) => {
+t.test('a healthy cluster or a lone peer is good, unless a seed rejected the lone peer', async (t) => {
   t.match(diagnose('a:1', three, []), { level: 'good', lines: ['3 of 3 peers alive, no suspicions.'] })
   const { level } = diagnose('a:1', [...three, peer('d:1', 'left')], [update('b:1', 'c:1', 'suspect', false)])
   t.equal(level, 'good', 'peers that left and refuted suspicions are no problem')
@@ -30,7 +30,7 @@ t.test('a cluster without problems is good, also one of a single peer; a refusin
   })
 })
 
-t.test('each kind of problem gives cause and remedy, and names the other peers that have it', async (t) => {
+t.test("reports a problem's cause and remedy, and lists the other affected peers", async (t) => {
   const udp = { kind: 'udp', cause: 'UDP is \u202e blocked', remedy: 'open it', since: 0 }
   const problems = ['a:1', 'b:1'].map((name) => ({ key: name, peer: name, ...udp }))
   t.strictSame(diagnose('a:1', three, [], [], problems), {
@@ -39,7 +39,7 @@ t.test('each kind of problem gives cause and remedy, and names the other peers t
   })
 })
 
-t.test('a refusing seed is a warning if other peers are known', async (t) => {
+t.test('a rejection by a seed is only a warning if other peers are known', async (t) => {
   const { level, lines } = diagnose('a:1', three, [], [{ key: 'd:1', reason: 'x' }])
   t.strictSame([level, lines], ['warn', ['Seed d:1 rejected this peer: x.']])
 })
@@ -64,7 +64,7 @@ t.test('suspicions name the suspect and the observers', async (t) => {
   t.equal(diagnose('a:1', [...three, ...many], []).lines.at(-1), '2 more peers are suspected.')
 })
 
-t.test('an unanswered connection is a warning with the peer and the time', async (t) => {
+t.test('an unresponsive connection causes a warning with the peer and the time', async (t) => {
   const [a, b] = [peer('a:1'), { ...peer('b:1'), muteSince: Date.UTC(2030, 0, 1, 12, 0, 7) }]
   const { level, lines } = diagnose('a:1', [a, b], [])
   t.equal(level, 'warn')
@@ -72,7 +72,7 @@ t.test('an unanswered connection is a warning with the peer and the time', async
   t.notMatch(diagnose('a:1', [a, { ...b, state: 'dead' }], []).lines.join(), 'responded')
 })
 
-t.test('dead peers are named, with the host or the time that they have in common', async (t) => {
+t.test('lists dead peers, and points out a shared host or time of failure', async (t) => {
   const alive = Array.from({ length: 20 }, (_, i) => peer(`10.0.1.${i}:1`))
   const one = diagnose('10.0.1.0:1', [...alive, peer('10.0.2.1:1', 'dead')], [])
   t.strictSame(one, { level: 'bad', lines: ['1 of 21 peers dead: 10.0.2.1:1.'] })
@@ -99,7 +99,7 @@ t.test('dead peers are named, with the host or the time that they have in common
   t.match(half.lines[1], /minority side of a partition/)
 })
 
-t.test('sentences escape invisible characters in names', async (t) => {
+t.test('messages escape invisible characters in names', async (t) => {
   t.match(diagnose('a:1', [...three, peer('\u202e\n:1', 'dead')], []).lines[0], String.raw`\u{202e}\u{a}:1`)
 })
 

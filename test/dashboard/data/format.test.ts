@@ -16,7 +16,7 @@ function plain(text: string): string {
   return text.replaceAll('\u202f', ' ')
 }
 
-t.test('sizes, rates and times have few digits and a unit', async (t) => {
+t.test('rounds sizes, rates and durations to a few digits', async (t) => {
   t.strictSame(
     [0, 999, 1_000, 1_234, 99_400, 999_400, 999_500, 2e12, 5e15].map((value) => plain(formatBytes(value))),
     ['0 B', '999 B', '1.0 kB', '1.2 kB', '99.4 kB', '999 kB', '1.0 MB', '2.0 TB', '5000 TB'],
@@ -37,7 +37,7 @@ t.test('sizes, rates and times have few digits and a unit', async (t) => {
   )
 })
 
-t.test('lists of names are cut to a few, and sorted by their numbers', async (t) => {
+t.test('pluralizes counts, truncates lists of names, and sorts names in natural order', async (t) => {
   t.equal(plural(1, 'peer'), '1 peer')
   t.equal(plural(2_000, 'peer'), '2,000 peers')
   t.strictSame(
@@ -47,7 +47,7 @@ t.test('lists of names are cut to a few, and sorted by their numbers', async (t)
   t.strictSame(['h10:2', 'h9:10', 'h9:9'].sort(compareNames), ['h9:9', 'h9:10', 'h10:2'])
 })
 
-t.test('invisible characters are escaped, all others stay', async (t) => {
+t.test('escapes invisible characters and leaves all others unchanged', async (t) => {
   t.equal(
     escapeInvisible('a\u202eb\u0000\n\u200b\ufeff\u2066'),
     String.raw`a\u{202e}b\u{0}\u{a}\u{200b}\u{feff}\u{2066}`,

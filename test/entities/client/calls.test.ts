@@ -26,7 +26,7 @@ t.test('a small call does not overtake one with large arguments', async (t) => {
   }
 })
 
-t.test('a detached call may lead back to its entity, and outlasts the deadline of the method', async (t) => {
+t.test("a detached call can call back into its own entity, and outlive the method's deadline", async (t) => {
   let later: Promise<unknown> | undefined
   const cluster = await Cluster.of(({ sleep }) =>
     defineEntity('room', {
@@ -44,7 +44,7 @@ t.test('a detached call may lead back to its entity, and outlasts the deadline o
   t.equal(await cluster.until(later!), 'done')
 })
 
-t.test('a key may use all of maxPending, and leaves room for other keys', async (t) => {
+t.test('one key can use all of maxPending without blocking other keys', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, work: { maxPending: 30 } })
   const entities = cluster.at(0)
   const full = Promise.all(keysOf(30).map(() => entities.get('full').add(100)))
@@ -57,7 +57,7 @@ t.test('a key may use all of maxPending, and leaves room for other keys', async 
   await cluster.until(full)
 })
 
-t.test('calls that share a signal add one listener to it', async (t) => {
+t.test('calls that share a signal add only one listener to it', async (t) => {
   const cluster = await Cluster.of(counter)
   const { signal } = new AbortController()
   const calls = Promise.all(keysOf(30).map((key) => cluster.at(0).get(key, { signal }).add(500)))

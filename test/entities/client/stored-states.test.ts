@@ -16,7 +16,7 @@ async function allKeys(
 }
 
 for (const hasQueue of [true, false]) {
-  t.test(`pages have each stored key once, also while shards move (queue: ${hasQueue})`, async (t) => {
+  t.test(`keys() lists each stored key once, even while shards move (queue: ${hasQueue})`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue, peers: 2 })
     const keys = [...keysOf(60), '\0', 'a/b', '🍵']
     await cluster.until(
@@ -34,7 +34,7 @@ for (const hasQueue of [true, false]) {
     })
   })
 
-  t.test(`a state is read without opening its entity, and past a method that hangs (queue: ${hasQueue})`, async (t) => {
+  t.test(`read() neither opens the entity nor waits for a hung method (queue: ${hasQueue})`, async (t) => {
     const cluster = await Cluster.of((place) => counter(place, 100), { hasQueue, peers: 2 })
     const entities = cluster.at(0)
     await cluster.until(entities.get('tea').add())
@@ -46,7 +46,7 @@ for (const hasQueue of [true, false]) {
     t.strictSame(await cluster.until(entities.read('tea', { timeout: 100 })), stored)
   })
 
-  t.test(`a deletion takes its turn, closes the entity, and opens nothing (queue: ${hasQueue})`, async (t) => {
+  t.test(`delete() runs in call order, and closes but never opens the entity (queue: ${hasQueue})`, async (t) => {
     let isBroken = false
     const define = ({ note, sleep }: Place) =>
       defineEntity('log', {
@@ -71,7 +71,7 @@ for (const hasQueue of [true, false]) {
   })
 }
 
-t.test('bad arguments, a failing queue, a lack of hosts and a stop each have their error', async (t) => {
+t.test('invalid arguments, a queue outage, missing hosts and shutdown each have their own error', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   for (const options of [{ limit: 0 }, { limit: 1_001 }, { from: '' }, { from: 'key 1' }, { from: 5 as never }]) {

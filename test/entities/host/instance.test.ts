@@ -11,7 +11,7 @@ function rootOf(error: Error): NodeJS.ErrnoException {
   return error.cause instanceof Error ? rootOf(error.cause) : error
 }
 
-t.test('a method that throws leaves the state unchanged, sends no events, and moves nothing', async (t) => {
+t.test('a method that throws changes no state, emits no events, and leaves the entity open', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 2 })
   const tea = cluster.at(0).get('tea')
   const heard = await cluster.listen(1, 'tea')
@@ -24,7 +24,7 @@ t.test('a method that throws leaves the state unchanged, sends no events, and mo
   t.equal(cluster.log.length, 1)
 })
 
-t.test('a method past its deadline or abort holds the entity until it ends, and changes nothing', async (t) => {
+t.test('a timed-out or aborted method blocks the entity until it returns, and changes nothing', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   const beganAt = cluster.sim.now()
@@ -43,7 +43,7 @@ t.test('a method past its deadline or abort holds the entity until it ends, and 
   t.equal(entities.stats.waiting, 0)
 })
 
-t.test('a method that never ends is given up, after its deadline and at a stop', async (t) => {
+t.test('a method that never returns is abandoned after its deadline, or on shutdown', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   await cluster.until(entities.get('tea').add())
@@ -58,7 +58,7 @@ t.test('a method that never ends is given up, after its deadline and at a stop',
   t.equal(cluster.log.length, 4)
 })
 
-t.test('a cycle in one chain fails at once; two chains that wait for each other end at the deadline', async (t) => {
+t.test('a call cycle fails immediately, and a deadlock between two call chains times out', async (t) => {
   const cluster = await Cluster.of(counter)
   const entities = cluster.at(0)
   for (const path of [['a'], ['b', 'c', 'a']]) {
@@ -73,7 +73,7 @@ t.test('a cycle in one chain fails at once; two chains that wait for each other 
   t.match(await cluster.until(Promise.allSettled(crossed)), [{ value: 'arrived' }, { reason: { code: 'ERR_TIMEOUT' } }])
 })
 
-t.test('waiting calls and open entities are bounded', async (t) => {
+t.test('enforces maxWaiting and maxOpen', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { maxWaiting: 2, maxOpen: 2 } })
   const entities = cluster.at(0)
   const outcomes = await cluster.until(Promise.allSettled(keysOf(4).map(() => entities.get('a').add(10))))
@@ -84,7 +84,7 @@ t.test('waiting calls and open entities are bounded', async (t) => {
   t.match(await cluster.failure(entities.get('c').read()), full)
 })
 
-t.test('hooks may change the state; an error of open fails one call, and one of close is reported', async (t) => {
+t.test('hooks can change the state; an error in open fails one call, and one in close is emitted', async (t) => {
   let failures = 1
   const cluster = await Cluster.of(
     ({ note, sleep }) =>
@@ -123,7 +123,7 @@ t.test('hooks may change the state; an error of open fails one call, and one of 
   t.match(cluster.errors, [{ message: 'no more' }])
 })
 
-t.test('close learns why the entity closes', async (t) => {
+t.test('the close hook receives the reason for closing', async (t) => {
   const cluster = await Cluster.of(
     ({ note }) =>
       defineEntity('why', { idleMS: 1_000, close: (_, reason) => note(reason), methods: { touch: () => undefined } }),
@@ -141,7 +141,7 @@ t.test('close learns why the entity closes', async (t) => {
   t.strictSame(cluster.log, ['idle', 'lost', 'moving'])
 })
 
-t.test('the async context of a finished method, which timers keep, holds neither state nor events', async (t) => {
+t.test("a finished method's async context does not retain the state or its events", async (t) => {
   const contexts: unknown[] = []
   const define = () =>
     defineEntity('large', {
@@ -163,7 +163,7 @@ t.test('the async context of a finished method, which timers keep, holds neither
   t.strictSame(held, [undefined, undefined])
 })
 
-t.test('a backlog of calls that expire is shed as not begun, and other methods keep their places', async (t) => {
+t.test("sheds a method's expiring backlog as not executed, without shedding other methods", async (t) => {
   let [isDown, runs] = [true, 0]
   const cluster = await Cluster.of(
     ({ sleep }) =>
@@ -198,7 +198,7 @@ t.test('a backlog of calls that expire is shed as not begun, and other methods k
   t.ok(errorsOf(1).filter(isShed).length < 5, 'a call of another method is refused only at its deadline')
 })
 
-t.test('one call that expires costs the others of its burst nothing', async (t) => {
+t.test('one timed-out call does not cause the calls behind it to be shed', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const stub = cluster.at(0).get('a', { timeout: 1_000 })
   const slow = Promise.allSettled([stub.add(1_200)])
@@ -207,7 +207,7 @@ t.test('one call that expires costs the others of its burst nothing', async (t) 
   t.match(await slow, [{ reason: { code: 'ERR_TIMEOUT' } }])
 })
 
-t.test('a key whose arguments fill the host leaves room for the calls of other keys', async (t) => {
+t.test('a key whose arguments fill maxHeldBytes does not block calls to other keys', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, work: { maxHeldBytes: 100_000 } })
   const burst = (key: string, count: number) => {
     const add = cluster.at(0).get(key).add as (ms: number, load: string) => Promise<number>
@@ -219,7 +219,7 @@ t.test('a key whose arguments fill the host leaves room for the calls of other k
   t.match((await cluster.until(full)).slice(11, 13), [{ value: 12 }, { reason: { code: 'ERR_BUSY' } }])
 })
 
-long('calls wait in one line while each fails to open its entity, and each opening has its own signal', async (t) => {
+long('each queued call retries a failing open hook, with a new signal each time', async (t) => {
   const signals: AbortSignal[] = []
   const define = () =>
     defineEntity('broken', {

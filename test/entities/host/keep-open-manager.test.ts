@@ -6,7 +6,7 @@ import { Cluster, counter, keysOf, type Place } from '../fixtures/cluster.js'
 
 const keys = keysOf(400)
 
-long('a slow engine gets each request of the upkeep once, and calls get in between', async (t) => {
+long('reopening keepOpen entities on a slow engine repeats no listing and starves no call', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { leaseMS: 1_000 } })
   await cluster.until(Promise.all(keys.map((key) => cluster.at(0).get(key).keep(true))))
   const peer = cluster.sim.restart(0)
@@ -35,7 +35,7 @@ long('a slow engine gets each request of the upkeep once, and calls get in betwe
   t.ok(most < 140, `${most} requests at a time`)
 })
 
-t.test('open hooks that hang hold up no other kept entity', async (t) => {
+t.test('hung open hooks do not keep other keepOpen entities from reopening', async (t) => {
   let hangs = false
   const define = ({ note }: Place) =>
     defineEntity('device', {
@@ -50,7 +50,7 @@ t.test('open hooks that hang hold up no other kept entity', async (t) => {
   t.strictSame(cluster.log, ['tea'])
 })
 
-t.test('entities that are no longer kept leave no marks, and cost the next host nothing', async (t) => {
+t.test('turning keepOpen off or deleting the entity leaves nothing for the next host to reopen', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   const few = keys.slice(0, 4)

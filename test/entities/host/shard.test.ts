@@ -7,7 +7,7 @@ import { Cluster, counter, keysOf, type Member, openedTwice, type Place } from '
 const neighbour = keysOf(10_000).find((key) => shardOf(key) === shardOf('tea'))!
 
 for (const hasQueue of [true, false]) {
-  t.test(`a method can call an entity of its own shard while that moves (queue: ${hasQueue})`, async (t) => {
+  t.test(`a method can call another entity in its shard while the shard moves (queue: ${hasQueue})`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue, peers: 2 })
     const owner = await cluster.until(cluster.at(0).get('tea').where())
     const entities = cluster.at(1 - owner)
@@ -20,7 +20,7 @@ for (const hasQueue of [true, false]) {
     t.strictSame(openedTwice(cluster.log), [])
   })
 
-  t.test(`a kept entity outlasts its idle time, and its next owner opens it (queue: ${hasQueue})`, async (t) => {
+  t.test(`a keepOpen entity stays open when idle, and its next owner reopens it (queue: ${hasQueue})`, async (t) => {
     const cluster = await Cluster.of((place) => counter(place, 100), { hasQueue, peers: 2 })
     const owner = await cluster.until(cluster.at(0).get('tea').where())
     const entities = cluster.at(1 - owner)
@@ -35,7 +35,7 @@ for (const hasQueue of [true, false]) {
   })
 }
 
-t.test('kept entities open again after all processes were killed, and the others do not', async (t) => {
+t.test('only keepOpen entities are reopened after all processes were killed', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 2 })
   const stubs = keysOf(6).map((key) => cluster.at(0).get(key))
   await cluster.until(Promise.all(stubs.map((stub) => Promise.all([stub.add(), stub.keep(true)]))))
@@ -53,7 +53,7 @@ t.test('kept entities open again after all processes were killed, and the others
   t.equal(await cluster.until(cluster.at(0).get('key 0').read()), 1)
 })
 
-t.test('the last host stops after the handlers that call it, and the methods that call each other', async (t) => {
+t.test('the last host waits for running handlers and nested entity calls before it stops', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const { work, entities, peer } = cluster.members[0]!
   work.serve('tick', async () => {
@@ -77,7 +77,7 @@ const stops: Record<string, (member: Member<unknown>) => Promise<unknown>> = {
 }
 
 for (const [name, stop] of Object.entries(stops)) {
-  t.test(`without a queue, ${name} hands over the states of a shard whose method and close hook hang`, async (t) => {
+  t.test(`without a queue, ${name} hands off states despite a hung method and close hook`, async (t) => {
     const hang = () => new Promise<never>(() => undefined)
     const define = ({ index }: Place) =>
       defineEntity('stuck', {
@@ -117,7 +117,7 @@ for (const layer of ['work', 'entities'] as const) {
     [5_900, 'saved', []],
     [6_100, 'edited', [/a hook of "doc" was abandoned/]],
   ] as const) {
-    t.test(`a close hook of ${hookMs} ms after the grace of ${layer}.stop() leaves the state ${state}`, async (t) => {
+    t.test(`a ${hookMs} ms close hook in ${layer}.stop({ grace: 0 }) leaves the state ${state}`, async (t) => {
       const host = await hostWithHook(hookMs)
       const warnings = await warningsOf(() => host.cluster.until(host[layer].stop({ grace: 0 })))
       t.equal(warnings.length, warned.length)
@@ -129,7 +129,7 @@ for (const layer of ['work', 'entities'] as const) {
   }
 }
 
-t.test('a hook that is given up causes a warning, also in a plain stop of the peer and without a stop', async (t) => {
+t.test('an abandoned close hook causes a warning, both on peer.stop() and on an idle close', async (t) => {
   const [stopping, idle] = [await hostWithHook(60_000), await hostWithHook(60_000, 1_000)]
   for (const run of [() => stopping.cluster.until(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
     t.match(await warningsOf(run), [/a hook of "doc" was abandoned/])
@@ -155,7 +155,7 @@ for (const [name, [stop, remedy]] of Object.entries(hookRemedies)) {
   })
 }
 
-t.test('the time for hooks does not prolong the wait for a caller that is cut off', async (t) => {
+t.test('the extra time for hooks does not extend the shutdown wait for a partitioned caller', async (t) => {
   const { cluster, entities } = await hostWithHook(0)
   cluster.options = { entities: { host: false } }
   const caller = cluster.add()
@@ -210,7 +210,7 @@ async function hostOfFeeds() {
   return { cluster, sim: cluster.sim, ...cluster.members[0]! }
 }
 
-t.test('work.stop({ grace }) delivers the results of methods to a blocked caller', async (t) => {
+t.test('work.stop({ grace }) delivers method results to a stalled caller', async (t) => {
   const { cluster, sim, work } = await hostOfFeeds()
   const pages = Promise.all(keysOf(100).map((key) => cluster.at(1).get(key).page()))
   await sim.run(200)
@@ -219,7 +219,7 @@ t.test('work.stop({ grace }) delivers the results of methods to a blocked caller
   await t.resolves(cluster.until(pages))
 })
 
-t.test('a steady stream of events to a healthy listener does not use up the grace', async (t) => {
+t.test('a steady stream of events to a healthy listener does not use up the grace period', async (t) => {
   const { cluster, sim, peer } = await hostOfFeeds()
   const heard = await cluster.listen(1, 'tea')
   await cluster.until(cluster.at(1).get('tea').publish())

@@ -43,7 +43,7 @@ const changes = {
   kind: (value: Nested) => (value.a = new Map()),
 }
 
-t.test('every kind of change is stored, also after many reads', async (t) => {
+t.test('every kind of state change is detected and stored, even after many reads', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   for (const how of Object.keys(changes) as (keyof typeof changes)[]) {
     const stub = cluster.at(0).get(how)
@@ -67,7 +67,7 @@ t.test('a call that changes nothing makes no request to the engine', async (t) =
   await cluster.until(stub.set(value))
 })
 
-t.test('neither kept references nor arguments that change later reach the state', async (t) => {
+t.test('mutating a retained reference or an argument later does not affect the state', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   const stub = cluster.at(0).get('a')
   const value = new Map([['list', [1]]])
@@ -86,7 +86,7 @@ t.test('neither kept references nor arguments that change later reach the state'
   t.strictSame(await cluster.until(stub.get()), new Map([['list', [1]]]))
 })
 
-t.test('a state or result that cannot be sent fails its call, and changes nothing', async (t) => {
+t.test('an oversized or unserializable state or result fails the call, and changes nothing', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1, entities: { maxStateBytes: 100 } })
   const stub = cluster.at(0).get('a')
   t.match(await cluster.failure(stub.set('x'.repeat(100))), { code: 'ERR_TOO_LARGE', message: /maxStateBytes/ })
@@ -104,7 +104,7 @@ t.test('a key without a state leaves no value in the queue', async (t) => {
   t.strictSame([...values.keys()], ['c'])
 })
 
-t.test('a later version migrates a state once, and an earlier one refuses it', async (t) => {
+t.test('a newer version migrates a state once, and an older version rejects it', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   await cluster.until(cluster.at(0).get('a').set('old'))
   const deploy = (version: number) => {
@@ -119,7 +119,7 @@ t.test('a later version migrates a state once, and an earlier one refuses it', a
   }
 })
 
-t.test('migrate may be async, and the methods get the type of a state that is made of the key', async (t) => {
+t.test('migrate can be async, and the state type is inferred from a state(key) function', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   await cluster.until(cluster.at(0).get('a').set('old'))
   const later = defineEntity('box', {
@@ -133,7 +133,7 @@ t.test('migrate may be async, and the methods get the type of a state that is ma
   t.equal(await cluster.until<string>(entities.get('a').get()), 'old')
 })
 
-t.test('waiting changes share their writes, and keep their order', async (t) => {
+t.test('queued changes are batched into few writes, and stay in order', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const heard = await cluster.listen(0, 'tea')
   const writes = cluster.writesOf(0)
@@ -146,7 +146,7 @@ t.test('waiting changes share their writes, and keep their order', async (t) => 
   t.match(await cluster.until(cluster.at(0).read('tea')), { state: { n: 1_000 } })
 })
 
-t.test('results, errors and events wait for the write of the state that they saw, and fail with it', async (t) => {
+t.test('results, errors and events wait for the state write, and fail or are dropped if it fails', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const tea = cluster.at(0).get('tea')
   await cluster.until(tea.add())
@@ -170,7 +170,7 @@ t.test('results, errors and events wait for the write of the state that they saw
   t.strictSame(heard, ['missed'])
 })
 
-t.test('the results that wait for one write are bounded', async (t) => {
+t.test('limits the size of the results that wait for one write', async (t) => {
   let runs = 0
   const define = () =>
     defineEntity('large', {
@@ -216,7 +216,7 @@ function account() {
 
 const strayError = { code: 'ERR_HANDLER', message: /account "a".*AsyncResource/, cause: { code: 'ERR_OPTION' } }
 
-t.test('a change in a callback that the method awaits fails the call, also in non-strict code', async (t) => {
+t.test('changing the state from another async context fails the call, even in sloppy mode', async (t) => {
   const { cluster, stub } = await withCallback()
   const paths = ['n++', 'more = 1', 'list[1] = 2', 'list.length = 0', 'at.setTime(9)', 'bytes[0] = 0', 'map.get(1).n++']
   for (const code of [...paths.map((path) => `entity.state.${path}`), 'delete entity.state.n', 'entity.state = 1']) {
@@ -224,7 +224,7 @@ t.test('a change in a callback that the method awaits fails the call, also in no
   }
 })
 
-t.test('a callback that undoes a change of its method fails the call too', async (t) => {
+t.test("undoing the method's change from another async context also fails the call", async (t) => {
   const { cluster, stub } = await withCallback()
   for (const [own, code] of [
     ['n = 5', 'n = 1'],
@@ -241,7 +241,7 @@ t.test('a callback that undoes a change of its method fails the call too', async
   t.match(await cluster.failure(stub.run('delete entity.state.busy', 'entity.state.busy = true')), strayError)
 })
 
-t.test('a callback reads and clones the state without the changes of the method, unless it is bound', async (t) => {
+t.test("a callback sees the state without the method's changes, unless it is bound to the call", async (t) => {
   const { cluster, stub } = await withCallback()
   const own = 'entity.state.n++, entity.state.more = 1, entity.state.list.push(2), entity.state.map.get(1).n++'
   t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state', own)), account())
@@ -249,7 +249,7 @@ t.test('a callback reads and clones the state without the changes of the method,
   t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
 })
 
-t.test('the host warns if a callback gets the state without a change of its method', async (t) => {
+t.test('warns if a callback reads the state without seeing a change that the method made', async (t) => {
   const { cluster, stub } = await withCallback()
   const causes: string[] = []
   getPeerPort(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)

@@ -40,7 +40,7 @@ async function write(owner: EngineOwnership, state: StoredState | undefined): Pr
   return loaded && owner.save('key', loaded, state)
 }
 
-t.test('an old owner cannot store once the new one has only read', async (t) => {
+t.test('an old owner cannot save once the new owner has loaded the state', async (t) => {
   const { take, stored } = await shard()
   const old = await take()
   const revision = (await write(old, stateOf(1)))!
@@ -49,7 +49,7 @@ t.test('an old owner cannot store once the new one has only read', async (t) => 
   t.equal(await stored(), 1)
 })
 
-t.test('an old owner that opens late does not take the state back', async (t) => {
+t.test('an old owner that loads late does not take the state back', async (t) => {
   const { take, stored } = await shard()
   const [old, next] = [await take(), await take()]
   const revision = (await write(next, stateOf(1)))!
@@ -71,7 +71,7 @@ t.test('an old owner cannot create a state that the new one has found missing or
   }
 })
 
-t.test('a placeholder that is left over neither stays nor blocks the owner', async (t) => {
+t.test('a leftover placeholder is removed, and does not block the owner', async (t) => {
   const { values, take, stored } = await shard()
   const owner = await take()
   const leave = () => values.replace(groups.states, 'key', 0, encodeState({ token: 0, state: undefined }))
@@ -100,7 +100,7 @@ t.test('an owner reads its own state without a write, unless an earlier write ma
   t.equal((await owner.load('key'))?.revision, loaded?.revision)
 })
 
-t.test('the mark of a shard stays if a key is listed while the empty list is cleared', async (t) => {
+t.test('a shard stays marked if a keepOpen key is added while its empty list is being cleaned up', async (t) => {
   const { values, take } = await shard()
   const owner = await take()
   const kept = { ...stateOf(1), isKept: true }

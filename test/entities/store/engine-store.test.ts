@@ -16,7 +16,7 @@ async function owned(entities: EntitiesOptions = { leaseMS: 1_000 }) {
   return { cluster, sim: cluster.sim, owner, other, tea }
 }
 
-t.test('a silent peer loses its entities, and the next owner has a higher token', async (t) => {
+t.test('an unresponsive peer loses its entities, and the next owner has a higher fencing token', async (t) => {
   const { cluster, sim, owner, tea } = await owned()
   const token = await cluster.until(tea.token())
   sim.crash(owner, { silent: true })
@@ -25,7 +25,7 @@ t.test('a silent peer loses its entities, and the next owner has a higher token'
   t.ok((await cluster.until(tea.token())) > token)
 })
 
-t.test('with waitForLease, a killed peer keeps its entities until its lease ends', async (t) => {
+t.test('with waitForLease, a killed peer keeps its entities until its lease expires', async (t) => {
   const { cluster, sim, owner, other, tea } = await owned({ leaseMS: 1_000, waitForLease: true })
   sim.crash(owner)
   await sim.run(20)
@@ -34,14 +34,14 @@ t.test('with waitForLease, a killed peer keeps its entities until its lease ends
   t.equal(await cluster.until(tea.add()), 2)
 })
 
-t.test('a peer that restarts on its address at once does not wait for the lease of its predecessor', async (t) => {
+t.test('a peer that restarts on the same address does not wait for its previous lease to expire', async (t) => {
   const { cluster, sim, owner, other } = await owned({})
   cluster.install(sim.restart(owner))
   await sim.run(50)
   t.equal(await cluster.until(cluster.at(other).get('tea', { timeout: 200 }).add()), 2)
 })
 
-t.test('an owner that has stalled past its lease neither stores nor answers', async (t) => {
+t.test('an owner that stalled past its lease neither stores changes nor returns results', async (t) => {
   const { cluster, sim, owner, tea } = await owned()
   const stale = cluster.at(owner).get('tea').add(100)
   stale.catch(() => undefined)
@@ -56,7 +56,7 @@ t.test('an owner that has stalled past its lease neither stores nor answers', as
   t.equal(await cluster.until(cluster.at(owner).get('tea').read()), 3)
 })
 
-t.test('in a partition between peers nothing moves', async (t) => {
+t.test('entities do not move during a partition between peers', async (t) => {
   const { cluster, sim, owner, other, tea } = await owned()
   sim.partition([owner])
   await cluster.failure(tea.read())
@@ -68,7 +68,7 @@ t.test('in a partition between peers nothing moves', async (t) => {
   t.equal(cluster.log.length, 1)
 })
 
-t.test('a peer without the engine closes its entities before others open them, and gets them back', async (t) => {
+t.test('a peer that loses the queue closes its entities before failover, and regains them later', async (t) => {
   const { cluster, sim, owner, tea } = await owned()
   const own = cluster.queue.of(sim.peers[owner]!)
   own.setFaults({ isAway: true })
@@ -83,7 +83,7 @@ t.test('a peer without the engine closes its entities before others open them, a
   t.equal(leases.size, 3, 'the old lease is gone')
 })
 
-t.test('with a failing engine, each confirmed change counts once, and listeners learn of gaps', async (t) => {
+t.test('with a flaky engine, each confirmed change applies once, and listeners are told of gaps', async (t) => {
   const { cluster } = await owned()
   const heard = await cluster.listen(0, 'key 0')
   cluster.queue.setFaults({ failures: 0.2, latencyMs: [0, 3] })
@@ -111,7 +111,7 @@ t.test('with a failing engine, each confirmed change counts once, and listeners 
   t.ok(heard.includes('missed'))
 })
 
-t.test('a call that times out names the queue when no host can reach it', async (t) => {
+t.test('the timeout error mentions the queue when no host can reach it', async (t) => {
   const { cluster, sim, other } = await owned()
   cluster.queue.setFaults({ isAway: true })
   await sim.run(2_000)
@@ -119,7 +119,7 @@ t.test('a call that times out names the queue when no host can reach it', async 
   t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /hosts of counter cannot use their queue/ })
 })
 
-long('large states that take the engine longer than a lease to write do not end the lease', async (t) => {
+long('a backlog of large state writes does not cause the lease to expire', async (t) => {
   const text = () =>
     defineEntity('text', {
       state: () => '',

@@ -4,7 +4,7 @@ import { decodeLease, decodeOwner, decodeState, decodeString } from '../../../li
 
 const bytesOf = (hex: string): Buffer => Buffer.from(hex, 'hex')
 
-t.test('values of the first format stay readable', async (t) => {
+t.test('decodes values stored in the first format', async (t) => {
   t.equal(decodeString(bytesOf('9201a178')), 'x')
   t.strictSame(decodeLease(bytesOf('9501a170a168cd1388c2')), {
     peer: 'p',
@@ -22,10 +22,10 @@ t.test('values of the first format stay readable', async (t) => {
   t.strictSame(decodeState(bytesOf('95010702c3c40105')), { token: 7, state })
 })
 
-t.test('a value of a later format is refused', async (t) => {
+t.test('rejects a value stored in a later format', async (t) => {
   t.throws(() => decodeState(bytesOf('920207')), { code: 'ERR_VALUE', message: /later release/ })
 })
 
-t.test('keys keep their shards', async (t) => {
+t.test('the mapping from keys to shards is stable', async (t) => {
   t.strictSame(['tea', 'ü', '🍵'].map(shardOf), [774, 266, 552])
 })

@@ -15,7 +15,7 @@ const text = () =>
     },
   })
 
-t.test('two new hosts whose event loops are blocked begin each entity once', async (t) => {
+t.test('two new hosts with blocked event loops create only one instance of each entity', async (t) => {
   const cluster = await Cluster.of(text, { hasQueue: false, peers: 2 })
   const Count = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
   const hosts = cluster.members.map(({ work }) => new Entities(work, Count))
@@ -25,7 +25,7 @@ t.test('two new hosts whose event loops are blocked begin each entity once', asy
   t.strictSame(new Set(pairs.map((pair) => pair.sort().join())), new Set(['1,2']))
 })
 
-t.test('a new host answers soon after a block of its event loop', async (t) => {
+t.test('a new host responds promptly after its event loop was blocked', async (t) => {
   for (const startMs of [0, 20]) {
     const cluster = await Cluster.of(text, { hasQueue: false, peers: 2 })
     const Echo = defineEntity('echo', { state: () => 0, methods: { key: ({ key }) => key } })
@@ -37,7 +37,7 @@ t.test('a new host answers soon after a block of its event loop', async (t) => {
   }
 })
 
-t.test('a shard that is larger than one message moves whole', async (t) => {
+t.test('a shard that is larger than one message is transferred completely', async (t) => {
   const cluster = await Cluster.of(text, { hasQueue: false, peers: 1 })
   const keys = keysOf(5_000).filter((key) => shardOf(key) === shardOf('key 0'))
   await cluster.until(
@@ -69,7 +69,7 @@ async function slowCluster() {
   return cluster
 }
 
-long('states move although all of them together take longer than one request may', async (t) => {
+long('a handoff completes even if it takes longer in total than the request timeout', async (t) => {
   const cluster = await slowCluster()
   const { entities, peer } = cluster.add()
   await cluster.until(peer.joined())
@@ -79,7 +79,7 @@ long('states move although all of them together take longer than one request may
   t.strictSame(new Set(lengths), new Set([100_000]))
 })
 
-t.test('a stop that ends before its hand-over prints a warning', async (t) => {
+t.test('warns if the shutdown times out before the handoff completes', async (t) => {
   const cluster = await slowCluster()
   await cluster.until(cluster.add().peer.joined())
   await cluster.sim.run(2_000)
@@ -87,7 +87,7 @@ t.test('a stop that ends before its hand-over prints a warning', async (t) => {
   t.match(await warningsOf(() => cluster.until(stop())), [/stopped before handing off \d+ states of text/])
 })
 
-t.test('peers that join and leave at the same moment lose no state', async (t) => {
+t.test('no state is lost when peers join and leave concurrently', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false })
   const all = (index: number) => Promise.all(keysOf(40).map((key) => cluster.at(index).get(key).add()))
   await cluster.until(all(0))
@@ -110,7 +110,7 @@ t.test('peers that join and leave at the same moment lose no state', async (t) =
   )
 })
 
-t.test('after a partition one instance is left, and states of one side alone survive', async (t) => {
+t.test('after a partition heals, one instance remains, and states written on one side survive', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, peers: 2 })
   const all = (index: number, method: 'add' | 'read') =>
     cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(index).get(key)[method]())))
@@ -124,7 +124,7 @@ t.test('after a partition one instance is left, and states of one side alone sur
   t.equal(cluster.at(0).stats.open + cluster.at(1).stats.open, 10)
 })
 
-t.test('the states of a peer are bounded, and a deletion makes room', async (t) => {
+t.test('enforces maxMemoryBytes, and deleting a state frees space', async (t) => {
   const cluster = await Cluster.of(text, { hasQueue: false, peers: 1, entities: { maxMemoryBytes: 2_000 } })
   const [a, b] = [cluster.at(0).get('a'), cluster.at(0).get('b')]
   await cluster.until(a.fill(1_000))
@@ -133,14 +133,14 @@ t.test('the states of a peer are bounded, and a deletion makes room', async (t) 
   await cluster.until(a.remove().then(() => b.fill(1_000)))
 })
 
-t.test('peers that begin to host at the same moment agree on one instance', async (t) => {
+t.test('peers that start hosting concurrently agree on one instance', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, entities: { host: false } })
   cluster.options = { hasQueue: false }
   const calls = cluster.sim.peers.map((peer) => cluster.install(peer).entities.get('tea').add())
   t.strictSame(new Set(await cluster.until(Promise.all(calls))), new Set([1, 2, 3]))
 })
 
-t.test('a host that stops waits a moment for a successor that has joined by another peer', async (t) => {
+t.test('a stopping host waits briefly for a successor that joined through another peer', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, peers: 2 })
   await cluster.until(cluster.at(1).stop())
   const all = (index: number) => Promise.all(keysOf(20).map((key) => cluster.at(index).get(key).add()))
@@ -152,7 +152,7 @@ t.test('a host that stops waits a moment for a successor that has joined by anot
   t.strictSame(new Set(await cluster.until(all(2))), new Set([2]))
 })
 
-t.test('a host that knows no other peer waits a moment for a successor', async (t) => {
+t.test('a stopping host that knows no other peer still waits briefly for a successor', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, peers: 1 })
   const all = (index: number) => Promise.all(keysOf(20).map((key) => cluster.at(index).get(key).add()))
   await cluster.until(all(0))

@@ -37,7 +37,7 @@ async function host(
   return { queue, peer, work, tea: new Entities(work, Counter).get('tea', { timeout }) }
 }
 
-t.test('a host of a backup uses the copied states, and leaves the hosts of the original alone', async (t) => {
+t.test("a host on a backup uses the copied states, without affecting the original's hosts", async (t) => {
   const folder = t.testdir()
   const original = await host(t, join(folder, 'original'))
   await original.tea.add()
@@ -49,7 +49,7 @@ t.test('a host of a backup uses the copied states, and leaves the hosts of the o
   t.strictSame(copy.peer.livePeers(), [])
 })
 
-t.test('a host on a server does not connect to an unknown holder, as the queue may be a copy', async (t) => {
+t.test('a host does not connect to an unknown lease holder, because a server queue may be a copy', async (t) => {
   const queue = await openQueue('memory:')
   const original = await host(t, queue)
   await original.tea.add()
@@ -66,7 +66,7 @@ function logging(lines: string[]): TelepathineOptions {
 
 const container = { address: '127.0.0.1', bind: '::1' }
 
-t.test('a host leaves the lease of a running namesake alone, reports it, and takes over when that stops', async (t) => {
+t.test('a host warns about a live host with the same name, and takes over only once it stops', async (t) => {
   const queue = await openQueue('memory:')
   const lines: string[] = []
   const old = await host(t, queue)
@@ -79,7 +79,7 @@ t.test('a host leaves the lease of a running namesake alone, reports it, and tak
   t.equal(await next.tea.add(), 3)
 })
 
-t.test('a port that refuses in this container does not end the lease of a host in another', async (t) => {
+t.test('a refused connection in one container does not end the lease of a host in another', async (t) => {
   const folder = t.testdir()
   const old = await host(t, folder, 25_000, 0, container)
   await old.tea.add()
@@ -92,7 +92,7 @@ t.test('on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
 
-  await t.test('a host on a copy of the database stands by, and reports that', async (t) => {
+  await t.test('a host on a copy of the database stays on standby, and logs a warning', async (t) => {
     const url = await server.fresh()
     const first = await host(t, await openQueue(url))
     await first.tea.add()
@@ -108,7 +108,7 @@ t.test('on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await copy.tea.add(), 3)
   })
 
-  await t.test('a namesake takes neither the job nor the lock of a running process', async (t) => {
+  await t.test("a peer with the same name does not take over a running process's job or lock", async (t) => {
     const url = await server.fresh()
     const old = await host(t, await openQueue(url))
     const { promise: released, resolve: release } = deferred()

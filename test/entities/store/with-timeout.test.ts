@@ -12,14 +12,14 @@ async function engine() {
   return { crew, get: (ms: number, group = 'states') => crew.watch(values.get(group, String(ms))) }
 }
 
-t.test('a call waits for as long as the engine answers those before it', async (t) => {
+t.test('a call does not time out while the engine keeps responding to earlier calls', async (t) => {
   const { crew, get } = await engine()
   const calls = [900, 1_800, 2_700, 3_600].map((ms) => get(ms))
   await crew.sim.run(4_000)
   t.ok(calls.every(({ isSettled, error }) => isSettled && error === undefined))
 })
 
-t.test('a call fails when it has been the oldest for the limit, also while later ones are answered', async (t) => {
+t.test('a call times out once it has been the oldest for too long, even if later ones succeed', async (t) => {
   const { crew, get } = await engine()
   const [, lost, , lease] = [get(500), get(60_000), get(1_200), get(60_000, 'type/leases')]
   await crew.sim.run(1_100)

@@ -5,7 +5,7 @@ import { Writer } from '../../../lib/gossip/wire/bytes.js'
 import { bytesOf, nameOf } from '../fixtures/members.js'
 import { Owner } from '../fixtures/relay.js'
 
-t.test('a log that grows faster than it is sent takes turns with the other logs', async (t) => {
+t.test('a log that grows faster than it is sent does not starve the other logs', async (t) => {
   const owner = new Owner()
   const { memberList } = owner.home
   const other = memberList.getOrAdd(nameOf(1), 1, 0, undefined, 1_600)!

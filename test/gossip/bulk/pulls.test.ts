@@ -21,7 +21,7 @@ async function joining(t: Test, peers: number, count: number, bytes: number, pre
 }
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
-  t.test(`a returning peer gets the ${name} that it lacks once, at the speed of its link, beside calls`, async (t) => {
+  t.test(`a reconnecting peer receives missing ${name} once, at link speed, without blocking calls`, async (t) => {
     const sim = await formed(t, { peers: 4 })
     const [first, back] = sim.peers as [Telepathine, Telepathine]
     const beginCalls = caller(sim, first, back)
@@ -44,7 +44,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   })
 }
 
-t.test('a joining peer downloads every key once if its link slows down during a large window', async (t) => {
+t.test('a joining peer downloads each key only once if its link slows down during a large window', async (t) => {
   const { sim, newcomer, arrivals, hasAll } = await joining(t, 4, 1_500, 1_000)
   let count = 0
   newcomer.know('*', () => count++)
@@ -76,7 +76,7 @@ t.test('a small repair needs no pull', async (t) => {
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
   for (const [seed, count] of Object.entries({ 'with little state': 0, 'with much state': 100 })) {
-    t.test(`a seed ${seed} has a newcomer's early ${name} when that has joined`, async (t) => {
+    t.test(`a seed ${seed} has a new peer's early ${name} once that peer has joined`, async (t) => {
       const { sim, newcomer } = await joining(t, 1, count, 1_000)
       let seen = 0
       watch(sim.peers[0]!, (value) => (seen += Number(value === text(999))))
@@ -90,7 +90,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   }
 }
 
-t.test("a founder's writes are pulled by a seed that answers late, although it did not know that seed", async (t) => {
+t.test("a seed that responds late pulls a founder's writes, even though the founder did not know it", async (t) => {
   const { sim, newcomer, arrivals } = await joining(t, 1, 10, 1_000)
   sim.partition([1])
   await sim.run(8_000)
@@ -104,7 +104,7 @@ t.test("a founder's writes are pulled by a seed that answers late, although it d
 })
 
 for (const name of ['keys', 'events'] as const) {
-  seeded(`the first call to a new worker follows the ${name} of its seed`, 5, async (t, seed) => {
+  seeded(`a new worker receives its seed's ${name} before it runs the first call`, 5, async (t, seed) => {
     const sim = await formed(t, { peers: 2, seed, latencyMs: [10, 15] })
     const work = new Dispatcher(sim.peers[0]!)
     for (const i of range(1_000)) kinds[name].write(sim.peers[0]!, `k${i}`, text(1_000))
@@ -139,15 +139,19 @@ async function callingNewWorker(t: Test, seed: number, afterCall?: (worker: Tele
   return outcome
 }
 
-seeded('the wait for a distant first copy counts from the call', 5, async (t, seed) => {
-  t.equal(await callingNewWorker(t, seed), true)
-})
+seeded(
+  'on a high-latency link, the time limit for the initial sync starts when the call arrives',
+  5,
+  async (t, seed) => {
+    t.equal(await callingNewWorker(t, seed), true)
+  },
+)
 
-seeded('a worker that stops refuses the calls that wait for a first copy', 5, async (t, seed) => {
+seeded('a worker that shuts down rejects calls that are waiting for its initial sync', 5, async (t, seed) => {
   t.equal(await callingNewWorker(t, seed, (worker) => void worker.stop({ grace: 5_000 })), 'ERR_NO_WORKER')
 })
 
-seeded('a call waits for a log that is pulled from another peer than its owner', 5, async (t, seed) => {
+seeded("a call waits for the caller's log even if the worker pulls it from a third peer", 5, async (t, seed) => {
   const sim = await formed(t, { peers: 4, seed, latencyMs: [25, 27] })
   const owner = sim.peers[3]!
   const work = new Dispatcher(owner)
@@ -162,21 +166,25 @@ seeded('a call waits for a log that is pulled from another peer than its owner',
   t.equal(await has, true)
 })
 
-seeded("a map of several rounds is there when a newcomer's first call is answered", 5, async (t, seed) => {
-  const sim = await formed(t, { peers: 1, seed, latencyMs: [10, 10] })
-  for (const i of range(300)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
-  new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
-  await sim.run(5_000)
-  const newcomer = sim.add()
-  const work = new Dispatcher(newcomer)
-  const answer = work.waitFor('echo').then(() => work.request('echo'))
-  const size = answer.then(() => newcomer.map('config').size)
-  await sim.run(400)
-  t.equal(await size, 300)
-})
+seeded(
+  "a map that takes several rounds to copy is complete when a new peer's first call returns",
+  5,
+  async (t, seed) => {
+    const sim = await formed(t, { peers: 1, seed, latencyMs: [10, 10] })
+    for (const i of range(300)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
+    new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
+    await sim.run(5_000)
+    const newcomer = sim.add()
+    const work = new Dispatcher(newcomer)
+    const answer = work.waitFor('echo').then(() => work.request('echo'))
+    const size = answer.then(() => newcomer.map('config').size)
+    await sim.run(400)
+    t.equal(await size, 300)
+  },
+)
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
-  long(`a first call waits for only about 4 MiB of the ${name}, although 0.5 s would bring more`, async (t) => {
+  long(`a first call waits for only about 4 MiB of the ${name}, even if more could arrive in 0.5 s`, async (t) => {
     const sim = await formed(t, { peers: 1 })
     const work = new Dispatcher(sim.peers[0]!)
     for (const i of range(1_200)) write(sim.peers[0]!, `k${i}`, text(10_000))
@@ -193,7 +201,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   })
 }
 
-t.test('a newcomer gets a small map in one round', async (t) => {
+t.test('a joining peer copies a small map in one round', async (t) => {
   const sim = await formed(t, { peers: 1 })
   for (const i of range(30)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
   await sim.run(5_000)
@@ -205,7 +213,7 @@ t.test('a newcomer gets a small map in one round', async (t) => {
   t.ok(arrivals.bytes({ self: newcomer.name, kind: 'table' }) < 35_000, 'no entry arrives twice')
 })
 
-t.test('on a narrow link, calls wait only briefly for the first copy of their sender', async (t) => {
+t.test("on a low-bandwidth link, calls wait only briefly for the initial copy of the caller's log", async (t) => {
   const { sim, newcomer, hasAll } = await joining(t, 1, 1_000, 1_000)
   throttle(sim, [1], 100_000)
   const beginCalls = caller(sim, sim.peers[0]!, newcomer)
@@ -216,30 +224,34 @@ t.test('on a narrow link, calls wait only briefly for the first copy of their se
   t.ok(calls.length > 15 && Math.max(...calls) < 1_000, `calls took ${calls.map(Math.round).join(', ')} ms`)
 })
 
-t.test('a lone founder offers its log to its first newcomer', async (t) => {
+t.test('a lone founder lets the first joining peer pull its log instead of pushing it', async (t) => {
   const { sim, arrivals, hasAll } = await joining(t, 1, 100, 1_000)
   await runUntil(sim, hasAll)
   t.ok(arrivals.bytes({ kind: 'delta' }) < 8_000 && arrivals.bytes({ kind: 'part' }) > 99_000)
 })
 
-seeded('a newcomer hears no gap where old events expire between the introduction and the pull', 5, async (t, seed) => {
-  const sim = await formed(t, { peers: 2, seed, latencyMs: [20, 25] })
-  const writer = sim.peers[0]!
-  let count = 0
-  writer.every(10, () => writer.say('tick', [count++, text(200)], 1_500))
-  await sim.run(2_000)
-  for (const join of range(4)) {
-    const arrivals = new Arrivals(t)
-    const saidBefore = count
-    const heard: number[] = []
-    sim.add().hear('tick', ([n]: [number]) => void heard.push(n))
-    await sim.run(1_000)
-    t.ok(arrivals.bytes({ kind: 'part' }) > 0 && heard[0]! < saidBefore - 100, 'pulls old events')
-    t.equal(heard.at(-1)! - heard[0]! + 1, heard.length, `join ${join} has no gap`)
-  }
-})
+seeded(
+  'a joining peer sees no gap in events if old ones expire between the introduction and the pull',
+  5,
+  async (t, seed) => {
+    const sim = await formed(t, { peers: 2, seed, latencyMs: [20, 25] })
+    const writer = sim.peers[0]!
+    let count = 0
+    writer.every(10, () => writer.say('tick', [count++, text(200)], 1_500))
+    await sim.run(2_000)
+    for (const join of range(4)) {
+      const arrivals = new Arrivals(t)
+      const saidBefore = count
+      const heard: number[] = []
+      sim.add().hear('tick', ([n]: [number]) => void heard.push(n))
+      await sim.run(1_000)
+      t.ok(arrivals.bytes({ kind: 'part' }) > 0 && heard[0]! < saidBefore - 100, 'pulls old events')
+      t.equal(heard.at(-1)! - heard[0]! + 1, heard.length, `join ${join} has no gap`)
+    }
+  },
+)
 
-t.test('short logs arrive whole in the introduction, with their events', async (t) => {
+t.test('short logs and their events arrive in the introduction, without a pull', async (t) => {
   const sim = await formed(t, { peers: 30 })
   for (const peer of sim.peers) peer.say('hello', text(300))
   await sim.run(1_000)
@@ -250,7 +262,7 @@ t.test('short logs arrive whole in the introduction, with their events', async (
   t.equal(arrivals.bytes({ kind: 'pull' }), 0)
 })
 
-t.test('a newcomer that never catches up reports the events that it misses', async (t) => {
+t.test('a joining peer that never catches up reports the events that it misses', async (t) => {
   const sim = await formed(t, { peers: 2 })
   const writer = sim.peers[0]!
   let said = 0
@@ -273,7 +285,7 @@ const silences = {
 }
 
 for (const [name, silence] of Object.entries(silences)) {
-  long(`a receiver turns to another source when its source ${name}`, async (t) => {
+  long(`a receiver switches to another source when its source ${name}`, async (t) => {
     const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 100, 10_000)
     throttle(sim, [3], 200_000)
     await sim.run(2_000)
@@ -298,7 +310,7 @@ for (const [count, bytes] of [
   })
 }
 
-long('a value that exceeds many windows is pulled once, beside calls', async (t) => {
+long('a value that spans many windows is pulled only once, without blocking calls', async (t) => {
   const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 1, 1e6)
   const beginCalls = caller(sim, sim.peers[1]!, newcomer)
   throttle(sim, [3], 100_000)
@@ -310,7 +322,7 @@ long('a value that exceeds many windows is pulled once, beside calls', async (t)
   t.ok(calls.length > 20 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
 })
 
-long('a distant newcomer copies a large value once, although it has seven sources', async (t) => {
+long('a high-latency joining peer copies a large value only once, even with seven other sources', async (t) => {
   const sim = await formed(t, { peers: 8, latencyMs: [40, 44] })
   const owner = sim.peers[0]!
   owner.set('large', text(5e6))
@@ -322,7 +334,7 @@ long('a distant newcomer copies a large value once, although it has seven source
   t.ok(arrivals.bytes({ kind: 'part' }) < 5.5e6, `${arrivals.bytes({ kind: 'part' })} bytes`)
 })
 
-long('a small key arrives that is always rewritten right after a large value', async (t) => {
+long('a small key still arrives if it is always rewritten right after a large value', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
   throttle(sim, [1], 100_000)
@@ -334,7 +346,7 @@ long('a small key arrives that is always rewritten right after a large value', a
   t.ok((reader.getRemote(writer.name, 'small') as number) > 20)
 })
 
-long('a join waits for a large value for as long as its parts arrive', async (t) => {
+long('a join waits for a large value as long as its parts keep arriving', async (t) => {
   const { sim, newcomer, hasAll } = await joining(t, 2, 1, 800_000)
   throttle(sim, [2], 100_000)
   const results: boolean[] = []
@@ -343,7 +355,7 @@ long('a join waits for a large value for as long as its parts arrive', async (t)
   t.strictSame(results, [true])
 })
 
-long('a large value arrives although each of its sources is late again and again', async (t) => {
+long('a large value arrives even if all of its sources stall repeatedly', async (t) => {
   // With infrequent heartbeats, the stalls are too short for a source to be declared dead.
   const sim = await formed(t, { peers: 2, options: { heartbeatIntervalMS: 3_000 } })
   const owner = sim.peers[0]!
@@ -355,7 +367,7 @@ long('a large value arrives although each of its sources is late again and again
   await t.resolves(runUntil(sim, () => newcomer.getRemote(owner.name, 'large') !== undefined))
 })
 
-long('a slow join ends while the owner deletes keys all the time', async (t) => {
+long('a slow join finishes while the owner keeps deleting keys', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const owner = sim.peers[0]!
   let serial = 0
@@ -372,7 +384,7 @@ long('a slow join ends while the owner deletes keys all the time', async (t) => 
   t.ok(ms < 1.4 * 10_000, `${ms} ms`)
 })
 
-t.test('calls overtake the broadcast of a large value', async (t) => {
+t.test('calls are not blocked by the broadcast of a large value', async (t) => {
   const sim = await formed(t, { peers: 2 })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
   const beginCalls = caller(sim, writer, reader)
@@ -397,15 +409,19 @@ async function returnWithUpload(t: Test, write: 'say' | 'set', seed = 1) {
   return { sim, reader }
 }
 
-seeded('a returning peer gets its events before they expire, although its uplink is busy', 5, async (t, seed) => {
-  const { sim, reader } = await returnWithUpload(t, 'say', seed)
-  let heard = 0
-  reader.hear('*', () => heard++)
-  await sim.run(14_000)
-  t.equal(heard, 150)
-})
+seeded(
+  'a reconnecting peer receives missed events before they expire, even if its uplink is busy',
+  5,
+  async (t, seed) => {
+    const { sim, reader } = await returnWithUpload(t, 'say', seed)
+    let heard = 0
+    reader.hear('*', () => heard++)
+    await sim.run(14_000)
+    t.equal(heard, 150)
+  },
+)
 
-long('a peer that lacks only keys still pulls them in windows when its uplink is busy', async (t) => {
+long('a peer that is missing only keys still pulls them in windows when its uplink is busy', async (t) => {
   const { sim, reader } = await returnWithUpload(t, 'set')
   const arrivals = new Arrivals(t)
   await runUntil(sim, () => sim.peers.slice(0, 3).every(({ name }) => reader.getRemoteKeys(name).length === 50))

@@ -64,7 +64,7 @@ t.test('pushes continue until the receiver has caught up with the last full push
   t.strictSame(choose({ needs: after(self.maxVersion) }), offer)
 })
 
-t.test('a push switches to an offer once it has covered its extent', async (t) => {
+t.test('a push switches to an offer for logs outside its extent', async (t) => {
   const { deps, self, receiver } = setting()
   const extents = ['all', 'localLog', 'none'] as const
   const switching = (to: typeof receiver | undefined, log: typeof receiver) =>

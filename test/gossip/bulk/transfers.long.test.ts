@@ -40,7 +40,7 @@ class Account {
   }
 }
 
-t.test('a rolling upgrade from the last release without pulls loses nothing in silence under overload', async (t) => {
+t.test('an overloaded rolling upgrade from the last release without pulls loses nothing silently', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const upgraded = new Set<number>()
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
@@ -103,7 +103,7 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
 })
 
 for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
-  t.test(`repairs are pushed for as long as a peer of ${version} may run, and pulled afterwards`, async (t) => {
+  t.test(`repairs are pushed while a peer on ${version} may still be running, and pulled afterwards`, async (t) => {
     const released = await loadRelease(await releasedPackage(commit))
     const sim = await formed(t, { peers: 3, releaseOf: (index) => (index === 2 ? released : present) })
     const [writer, reader] = sim.peers as [Telepathine, Telepathine]
@@ -131,7 +131,7 @@ for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
   })
 }
 
-t.test('a slow reader loses no more events than on 1.6.0 when a peer of that release returns', async (t) => {
+t.test('when a 1.6.0 peer reconnects, a slow reader loses no more events than it would on 1.6.0', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const lostEvents = async (isEarlier: (index: number) => boolean, seed: number): Promise<number> => {
     const releaseOf = (index: number) => (isEarlier(index) ? released : present)
@@ -171,7 +171,7 @@ const endings = [
   { name: 'the writer of large values leaves', last: 0, isReplaced: false, scale: 6 },
 ]
 for (const { name, last, isReplaced, scale } of endings) {
-  t.test(`the last peer of 1.6.0 ends in an overload: ${name}`, async (t) => {
+  t.test(`a slow reader catches up if the last 1.6.0 peer exits under overload: ${name}`, async (t) => {
     const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
     const value = 'x'.repeat(2_500 * scale)
     const overload = async (isUpgraded: boolean, seed: number) => {
@@ -223,7 +223,7 @@ for (const { name, last, isReplaced, scale } of endings) {
   })
 }
 
-t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of that release', async (t) => {
+t.test('joining a cluster with one 1.6.0 peer is as fast as joining an all-1.6.0 cluster', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const joinMs = async (isEarlier: (index: number) => boolean): Promise<number> => {
     const sim = await formed(t, { peers: 4, releaseOf: (index) => (isEarlier(index) ? released : present) })
@@ -237,7 +237,7 @@ t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of tha
   t.ok(mixed < 1.05 * before, `${mixed} ms against ${before} ms`)
 })
 
-t.test('a pull ends with its window when a peer of 1.6.0 joins', async (t) => {
+t.test('a reader stops pulling after the current window when a 1.6.0 peer joins', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const sim = await formed(t, { peers: 1, releaseOf: (index) => (index === 2 ? released : present) })
   const writer = sim.peers[0]!

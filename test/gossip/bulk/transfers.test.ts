@@ -48,12 +48,12 @@ function source(sizes: readonly number[]) {
   return { cluster, gossip, pull }
 }
 
-t.test('a pull gets no more than the largest window, even if it asks for more', async (t) => {
+t.test('a pull receives at most the maximum window size, even if it requests more', async (t) => {
   const { bytes } = source(Array.from({ length: 24 }, () => 1e6)).pull({ bytes: 2 ** 48 })
   t.ok(bytes >= maxWindowBytes - 4_096 && bytes < maxWindowBytes + 1.1e6, `${bytes} bytes`)
 })
 
-t.test('a pull by datagram gets no answer, and one of too many logs is rejected', async (t) => {
+t.test('ignores a pull sent by datagram, and rejects a pull that lists too many logs', async (t) => {
   const { gossip, pull } = source([10_000])
   t.equal(pull({ via: 'datagram' }).parts.length, 0)
   t.equal(gossip.view.stats.rejected, 0)
@@ -66,7 +66,7 @@ t.test('a small pull gets one part of a large value', async (t) => {
   t.equal(source([1e6]).pull({ bytes: 1 }).bytes, 16_384)
 })
 
-t.test('a source continues a large value only for a pull that fits on, and only for a while', async (t) => {
+t.test('a source resumes a large value only for a timely pull with a matching offset and version', async (t) => {
   const { cluster, pull } = source([1e6])
   const offsetOf = (request: Parameters<typeof pull>[0]): number | undefined => pull(request).parts[0]?.offset
   t.equal(offsetOf({}), 0)

@@ -13,25 +13,25 @@ function answered(window: PullWindow, bytes: number, ms: number, waitMs = 500): 
   return window.open(0)
 }
 
-t.test('a window becomes what arrives in half a second', async (t) => {
+t.test('the window size adapts to the number of bytes that arrive in half a second', async (t) => {
   const window = new PullWindow(10_000)
   t.equal(answered(window, 10_000, 100), 50_000)
   t.equal(answered(window, 50_000, 1_000), 25_000)
   t.equal(answered(window, 25_000, 60_000), 10_000, 'but no less than its minimum')
 })
 
-t.test('the window of a distant source lasts ten round trips, up to 2 s', async (t) => {
+t.test('the window for a high-latency source lasts ten round trips, up to 2 s', async (t) => {
   const sizes = [50, 100, 2_000].map((roundTripMs) => new PullWindow(10_000).open(0, roundTripMs))
   t.strictSame(sizes, [10_000, 20_000, 40_000])
 })
 
-t.test('a window grows at most sixteenfold, and up to its limit', async (t) => {
+t.test('a window grows by at most a factor of 16, and never beyond the maximum size', async (t) => {
   const window = new PullWindow(10_000)
   t.equal(answered(window, 10_000, 0), 160_000)
   t.equal(answered(window, 10e6, 1), maxWindowBytes)
 })
 
-t.test('the speed counts the wait for each window', async (t) => {
+t.test('the measured speed includes the wait before each response', async (t) => {
   const window = new PullWindow(10_000)
   t.equal(window.speed, undefined)
   answered(window, 10_000, 100, 0)
@@ -40,7 +40,7 @@ t.test('the speed counts the wait for each window', async (t) => {
   t.equal(window.speed, 50)
 })
 
-t.test('a short and quick answer changes neither the size nor the speed', async (t) => {
+t.test('a small, fast response changes neither the window size nor the measured speed', async (t) => {
   const window = new PullWindow(10_000)
   answered(window, 10_000, 100, 0)
   t.equal(answered(window, 100, 2), 50_000)

@@ -3,7 +3,7 @@ import { FullPeer } from '../../../simulation/peers/full-peer.js'
 import { Service } from '../../host/fixtures/service.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
-t.test('a stranger at the address of a member that left stays apart, also when the last member stops', async (t) => {
+t.test("an unrelated peer at a departed member's address never joins, even when the last member stops", async (t) => {
   const cluster = Cluster.formed(3)
   const [seed, worker, other] = cluster.peers as [Peer, Peer, Peer]
   seed.set('key', 'value')
@@ -19,7 +19,7 @@ t.test('a stranger at the address of a member that left stays apart, also when t
   t.strictSame([stranger.gossip.view.peers('all'), stranger.gossip.view.isFounder], [[], true])
 })
 
-t.test('a member that vanished is called although a seed is alive', async (t) => {
+t.test("peers keep contacting a crashed member's address even while a seed is alive", async (t) => {
   const cluster = Cluster.formed(3)
   const worker = cluster.peers[1] as Peer
   worker.crash()
@@ -32,7 +32,7 @@ t.test('a member that vanished is called although a seed is alive', async (t) =>
 for (const listed of [[0, 2], [2], []]) {
   const isSeed = listed.includes(0)
   t.test(
-    `a peer whose other seeds are down calls a member that left, unless it is a seed (seeds: ${listed.join()})`,
+    `a non-seed peer whose seeds are down contacts a member that left, but a seed does not (seeds: ${listed.join()})`,
     async (t) => {
       const service = new Service(0, 1)
       const nameOf = (at: number): string => service.peers[at]!.machine.name

@@ -23,7 +23,7 @@ function keysOf(peer: Peer, others: readonly Peer[]): number {
 }
 
 t.test(
-  'a lone peer founds a cluster: at once on a new port, after its grace, or after 5 seconds of silence',
+  'a lone peer founds a cluster: instantly on a new port, after a grace period, or after 5 s without seeds',
   async (t) => {
     const cluster = new Cluster()
     const first = cluster.add()
@@ -45,7 +45,7 @@ t.test(
   },
 )
 
-t.test('a restarted seed copies from the members that dial it, however long it was away', async (t) => {
+t.test('a restarted seed copies state from the members that dial it, however long it was down', async (t) => {
   for (const awayMs of [0, 300, 777, 5_000, 120_000]) {
     const cluster = Cluster.formed(2)
     const [seed, member] = cluster.peers as [Peer, Peer]
@@ -59,7 +59,7 @@ t.test('a restarted seed copies from the members that dial it, however long it w
   }
 })
 
-t.test('a restarted peer that is no seed copies from its former cluster, also over a slow link', async (t) => {
+t.test('a restarted non-seed peer copies state from its former cluster, even over a slow link', async (t) => {
   for (const awayMs of [0, 700, 60_000]) {
     const cluster = Cluster.formed(3)
     const [seed, other, holder] = cluster.peers as [Peer, Peer, Peer]
@@ -74,7 +74,7 @@ t.test('a restarted peer that is no seed copies from its former cluster, also ov
   }
 })
 
-t.test('a rejected peer, and those that join through it, are not complete until the rejection ends', async (t) => {
+t.test('a rejected peer and any peers that join through it stay incomplete until the rejection ends', async (t) => {
   const cluster = new Cluster()
   const peer = cluster.add()
   let rejections = 1
@@ -104,7 +104,7 @@ t.test('the sides of a long partition find each other again without a seed', asy
   cluster.until(() => cluster.isWhole(), 20_000)
 })
 
-t.test('a forgotten address is not tried when its seed list has dropped it', async (t) => {
+t.test("a forgotten peer's address is not retried once it has been removed from the seed list", async (t) => {
   const cluster = Cluster.formed(3, { forgetAfterMs: 20_000 })
   const [seed, a, b] = cluster.peers as [Peer, Peer, Peer]
   seed.leave()
@@ -121,7 +121,7 @@ t.test('a forgotten address is not tried when its seed list has dropped it', asy
   t.strictSame(a.live(), [])
 })
 
-t.test('a new peer has joined when it holds all keys, however slow its connection', async (t) => {
+t.test('a new peer reports joined only once it has all keys, however slow its connection is', async (t) => {
   for (const streamBytesPerMs of [100_000, 5]) {
     const cluster = Cluster.formed(8)
     const others = [...cluster.peers]
@@ -138,7 +138,7 @@ t.test('a new peer has joined when it holds all keys, however slow its connectio
   }
 })
 
-t.test('a seed that is alone does not hide the cluster of another one', async (t) => {
+t.test('a peer joins the running cluster even if another of its seeds is alone', async (t) => {
   const cluster = Cluster.formed(4)
   const others = [...cluster.peers]
   for (const peer of others) peer.set('key', 'value')
@@ -149,7 +149,7 @@ t.test('a seed that is alone does not hide the cluster of another one', async (t
   t.equal(keysOf(late, others), 4)
 })
 
-t.test('a peer whose seeds are down has joined when another one finds it', async (t) => {
+t.test('a peer whose seeds are down joins when another peer contacts it', async (t) => {
   const cluster = new Cluster()
   const [first, down, late] = [cluster.add(), cluster.add(), cluster.add()]
   late.start(1)
@@ -163,22 +163,25 @@ t.test('a peer whose seeds are down has joined when another one finds it', async
   t.strictSame(first.keys(late), ['key'])
 })
 
-t.test('peers that do not answer cost at most a second, and none once they count as failed', async (t) => {
-  const cluster = Cluster.formed(4)
-  const [a, b] = cluster.peers as [Peer, Peer]
-  b.silent = true
-  const waitedMs = untilJoined(cluster, join(cluster, a))
-  t.ok(waitedMs >= 1_000 && waitedMs < 1_100, `a silent peer may hold a shared entry: ${waitedMs} ms`)
-  cluster.run(5_000)
-  t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know that the seed has failed')
-  t.ok(untilJoined(cluster, join(cluster, a, cluster.add())) < 100, 'the port of the seed is closed')
-  const gone = cluster.add()
-  gone.silent = true
-  const ms = untilJoined(cluster, join(cluster, a, gone))
-  t.ok(ms >= 1_000 && ms < 1_100, `${ms} ms`)
-})
+t.test(
+  'unresponsive peers delay a join by about a second, and not at all once they are known to be down',
+  async (t) => {
+    const cluster = Cluster.formed(4)
+    const [a, b] = cluster.peers as [Peer, Peer]
+    b.silent = true
+    const waitedMs = untilJoined(cluster, join(cluster, a))
+    t.ok(waitedMs >= 1_000 && waitedMs < 1_100, `a silent peer may hold a shared entry: ${waitedMs} ms`)
+    cluster.run(5_000)
+    t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know that the seed has failed')
+    t.ok(untilJoined(cluster, join(cluster, a, cluster.add())) < 100, 'the port of the seed is closed')
+    const gone = cluster.add()
+    gone.silent = true
+    const ms = untilJoined(cluster, join(cluster, a, gone))
+    t.ok(ms >= 1_000 && ms < 1_100, `${ms} ms`)
+  },
+)
 
-t.test('a peer waits for a stalled seed, and hears nothing from before', async (t) => {
+t.test('a joining peer waits for a stalled seed, and gets no events meant only for existing members', async (t) => {
   const cluster = Cluster.formed(5)
   const others = [...cluster.peers]
   const [a, b] = others as [Peer, Peer]
@@ -193,7 +196,7 @@ t.test('a peer waits for a stalled seed, and hears nothing from before', async (
   t.strictSame(late.reported('event'), [])
 })
 
-t.test('earlier incarnations in the lists of seeds do not hold up a restarted peer', async (t) => {
+t.test("outdated incarnations in the seeds' log lists do not delay a restarted peer's join", async (t) => {
   const cluster = Cluster.formed(6)
   const [a, b, c, d] = cluster.peers as [Peer, Peer, Peer, Peer]
   for (const peer of [c, d]) {
@@ -211,7 +214,7 @@ t.test('earlier incarnations in the lists of seeds do not hold up a restarted pe
   t.ok(untilJoined(cluster, again.start(cluster.now, [a, b])) < 1_000)
 })
 
-t.test('forty peers that join through one seed at the same time hold all keys', async (t) => {
+t.test('forty peers that join concurrently through one seed all receive every key', async (t) => {
   const cluster = Cluster.formed(3)
   const others = [...cluster.peers]
   for (const peer of others) for (let i = 0; i < 20; i++) peer.set(`key ${i}`, 'x'.repeat(250))
@@ -224,28 +227,24 @@ t.test('forty peers that join through one seed at the same time hold all keys', 
   }
 })
 
-seeded(
-  'a new peer holds all that was set before it came, while datagrams are lost and others write',
-  5,
-  async (t, seed) => {
-    const cluster = Cluster.formed(12, {}, seed)
-    const others = [...cluster.peers]
-    const set = (key: string): void => {
-      for (const peer of others) peer.set(key, 'x'.repeat(cluster.random.below(400)))
-    }
-    for (let i = 0; i < 10; i++) set(`early ${i}`)
-    cluster.run(2_000)
-    cluster.loss = 0.2
-    const late = join(cluster, others[seed % 12] as Peer, others[0] as Peer)
-    for (let i = 0; late.reported('joined').length === 0; i++) {
-      if (i > 2_000) throw new Error(`seed ${seed}: has not joined`)
-      set(`late ${i}`)
-      cluster.run(1)
-    }
-    const early = others.flatMap((peer) => late.keys(peer).filter((key) => key.startsWith('early')))
-    t.equal(early.length, 120, `seed ${seed}`)
-  },
-)
+seeded('a joining peer gets all earlier keys despite packet loss and concurrent writes', 5, async (t, seed) => {
+  const cluster = Cluster.formed(12, {}, seed)
+  const others = [...cluster.peers]
+  const set = (key: string): void => {
+    for (const peer of others) peer.set(key, 'x'.repeat(cluster.random.below(400)))
+  }
+  for (let i = 0; i < 10; i++) set(`early ${i}`)
+  cluster.run(2_000)
+  cluster.loss = 0.2
+  const late = join(cluster, others[seed % 12] as Peer, others[0] as Peer)
+  for (let i = 0; late.reported('joined').length === 0; i++) {
+    if (i > 2_000) throw new Error(`seed ${seed}: has not joined`)
+    set(`late ${i}`)
+    cluster.run(1)
+  }
+  const early = others.flatMap((peer) => late.keys(peer).filter((key) => key.startsWith('early')))
+  t.equal(early.length, 120, `seed ${seed}`)
+})
 
 t.test('a regular exchange with the seed during the transfer does not delay the join', async (t) => {
   const cluster = Cluster.formed(1)
@@ -263,7 +262,7 @@ t.test('a regular exchange with the seed during the transfer does not delay the 
   t.equal(keysOf(late, [seed]), 100)
 })
 
-t.test('a peer that joins through newcomers holds what their cluster holds', async (t) => {
+t.test("a peer that joins through a chain of joining peers receives the cluster's full state", async (t) => {
   for (const length of [1, 2, 6]) {
     const cluster = Cluster.formed(2)
     const others = [...cluster.peers]
@@ -280,7 +279,7 @@ t.test('a peer that joins through newcomers holds what their cluster holds', asy
   }
 })
 
-t.test('of newcomers that have only each other as seeds, one founds the cluster', async (t) => {
+t.test('when new peers have only each other as seeds, exactly one founds the cluster', async (t) => {
   const cluster = new Cluster()
   const peers = Array.from({ length: 5 }, () => cluster.add())
   peers.forEach((peer, i) => peer.set('key', `${i}`))
@@ -292,7 +291,7 @@ t.test('of newcomers that have only each other as seeds, one founds the cluster'
   t.equal(peers.filter(({ gossip }) => gossip.view.isFounder).length, 1)
 })
 
-t.test('a restarted seed does not wait for its own former log', async (t) => {
+t.test('a restarted seed does not wait for the log of its previous incarnation', async (t) => {
   for (let seed = 1; seed <= 5; seed++) {
     const cluster = Cluster.formed(3, {}, seed)
     const [first, second] = cluster.peers as [Peer, Peer]
@@ -306,7 +305,7 @@ t.test('a restarted seed does not wait for its own former log', async (t) => {
   }
 })
 
-t.test('a peer that gives up with a part knows that, until the rest has arrived', async (t) => {
+t.test('a peer whose join times out with partial state is incomplete until the rest arrives', async (t) => {
   const cluster = Cluster.formed(1)
   const [first] = cluster.peers as [Peer]
   for (let i = 0; i < 2_000; i++) first.set(`key ${i}`, 'x'.repeat(500))
@@ -324,7 +323,7 @@ t.test('a peer that gives up with a part knows that, until the rest has arrived'
   t.equal(late.reported('joined').length, 1)
 })
 
-t.test('a seed that ends while it waits for its own seed has led the newcomer there', async (t) => {
+t.test("a joining peer falls back to its seed's own seed if its seed leaves while still joining", async (t) => {
   const cluster = new Cluster()
   const holder = cluster.add().start(1)
   holder.set('key', 'value')
@@ -338,7 +337,7 @@ t.test('a seed that ends while it waits for its own seed has led the newcomer th
   t.strictSame(late.keys(holder), ['key'])
 })
 
-t.test('another newcomer does not end the wait for a seed that starts late', async (t) => {
+t.test('contact with another joining peer does not end the wait for a seed that starts late', async (t) => {
   const cluster = new Cluster()
   const [holder, seed] = [cluster.add().start(1), cluster.add()]
   holder.set('key', 'value')
@@ -353,7 +352,7 @@ t.test('another newcomer does not end the wait for a seed that starts late', asy
   }
 })
 
-t.test('a newcomer whose dial was refused joins as soon as that seed connects to it', async (t) => {
+t.test('a peer whose dial was refused joins as soon as the seed connects to it', async (t) => {
   const cluster = new Cluster()
   const seed = cluster.add().start(1)
   untilJoined(cluster, seed)

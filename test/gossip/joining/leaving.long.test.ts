@@ -20,7 +20,7 @@ function burst(peer: Telepathine): void {
   peer.counter('visits').add(5)
 }
 
-t.test('all live peers hold the last keys, events, entries and sums when stop() resolves', async (t) => {
+t.test('all live peers have the final keys, events, map entries and counters when stop() resolves', async (t) => {
   for (const loss of [0, 0.2]) {
     const { sim, reasons } = await formed(4, 1, loss)
     const [leaver, ...others] = sim.peers as [Telepathine, ...Telepathine[]]
@@ -53,7 +53,7 @@ t.test('peers that stop together are all reported as having left', async (t) => 
   }
 })
 
-t.test('peers that all stop together do not wait for each other, also right after their start', async (t) => {
+t.test('peers that all stop together do not wait for each other, even right after startup', async (t) => {
   for (const ranMs of [1, 5, 200, 3_000]) {
     let longestMs = 0
     for (let seed = 1; seed <= 10; seed++) {
@@ -68,7 +68,7 @@ t.test('peers that all stop together do not wait for each other, also right afte
   }
 })
 
-t.test('a peer that stops before it has joined hands its writes to its seeds', async (t) => {
+t.test('a peer that stops before it has joined hands off its writes to its seeds', async (t) => {
   const { sim } = await formed(3)
   const script = await sim.add().ready()
   script.map('map').set('key', 'value')
@@ -79,7 +79,7 @@ t.test('a peer that stops before it has joined hands its writes to its seeds', a
   )
 })
 
-t.test('stop() waits for the only other peer through a stall, even if that counts as dead', async (t) => {
+t.test('stop() waits for the only other peer to recover from a stall, even if it is declared dead', async (t) => {
   const { sim } = await formed(2)
   const [leaver, other] = sim.peers as [Telepathine, Telepathine]
   sim.pause(1, 6_000)
@@ -88,7 +88,7 @@ t.test('stop() waits for the only other peer through a stall, even if that count
   t.equal(other.getRemoteKeys(leaver.name).length, 250)
 })
 
-t.test('stop() does not wait out its limit for a peer that has failed, if another one has the writes', async (t) => {
+t.test('stop() does not wait the full timeout for a failed peer if another peer has the writes', async (t) => {
   for (const silent of [false, true]) {
     const { sim } = await formed(4)
     const began = sim.now()
@@ -99,7 +99,7 @@ t.test('stop() does not wait out its limit for a peer that has failed, if anothe
   }
 })
 
-t.test('a peer without new writes waits at most a second for a silent one', async (t) => {
+t.test('a stopping peer with no new writes waits at most a second for a silent peer', async (t) => {
   const { sim } = await formed(2)
   sim.peers[0]?.set('key', 'value')
   await sim.run(2_000)
@@ -109,7 +109,7 @@ t.test('a peer without new writes waits at most a second for a silent one', asyn
   t.ok(sim.now() - began <= 1_010, `${sim.now() - began} ms`)
 })
 
-t.test('a simulated crash ends the wait for a stop', async (t) => {
+t.test('a simulated crash resolves a pending stop() immediately', async (t) => {
   const { sim } = await formed(2)
   sim.pause(1, 5_000)
   sim.peers[0]?.set('key', 'value')
@@ -121,7 +121,7 @@ t.test('a simulated crash ends the wait for a stop', async (t) => {
   t.equal(sim.now(), began)
 })
 
-t.test('maxEventBytes drops no event before it is sent', async (t) => {
+t.test('maxEventBytes never drops an event before it has been sent', async (t) => {
   const sim = new Simulation({ peers: 2, options: { maxEventBytes: 100_000 } })
   await sim.run(1_000)
   let heard = 0
@@ -131,7 +131,7 @@ t.test('maxEventBytes drops no event before it is sent', async (t) => {
   t.equal(heard, 600)
 })
 
-t.test('a peer whose partners all count as dead learns that they lack its writes, unless they ended', async (t) => {
+t.test('stop() rejects with ERR_TIMEOUT if all other peers are dead, unless they refuse connections', async (t) => {
   for (const silent of [true, false]) {
     const { sim } = await formed(3)
     for (const index of [1, 2]) sim.crash(index, { silent })
@@ -143,7 +143,7 @@ t.test('a peer whose partners all count as dead learns that they lack its writes
   }
 })
 
-t.test('a seed that stops waits for a newcomer that has only just joined', async (t) => {
+t.test('a stopping seed waits until a peer that has just joined has its writes', async (t) => {
   const sim = new Simulation({ peers: 1 })
   await sim.run(6_000)
   const [seed, late] = [sim.peers[0] as Telepathine, sim.add()]

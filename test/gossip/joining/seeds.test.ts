@@ -46,7 +46,7 @@ function setting() {
   return { memberList, world, seeds, meet, dials, names, called, refuse, respond }
 }
 
-t.test('a seed is dialled at once, then after growing pauses of up to a second', async (t) => {
+t.test('a seed is dialed immediately, then with exponential backoff of up to a second', async (t) => {
   const { seeds, dials, called } = setting()
   t.equal(seeds.nextWake, Infinity)
   seeds.add('elsewhere:9000', 'given')
@@ -58,7 +58,7 @@ t.test('a seed is dialled at once, then after growing pauses of up to a second',
   t.equal(called.length, 8, 'beside each dial that finds the one before still pending')
 })
 
-t.test('added seeds that have been silent for a minute share one dial a second', async (t) => {
+t.test('added seeds that have been silent for a minute share one dial per second', async (t) => {
   const { seeds, names } = setting()
   const added = Array.from({ length: 20 }, (_, i) => nameOf(i + 1))
   for (const address of added) seeds.add(address, 'added')
@@ -71,7 +71,7 @@ t.test('added seeds that have been silent for a minute share one dial a second',
   t.ok(names(95_000).filter((each) => each === nameOf(1)).length >= 4, 'one that is added again')
 })
 
-t.test('a seed is not dialled while the incarnation lives that has answered there, or has its name', async (t) => {
+t.test('a seed is not dialed while the incarnation that responded there, or has its name, is alive', async (t) => {
   const { memberList, seeds, meet, names } = setting()
   for (const seed of ['seed.example.com:9000', nameOf(0), nameOf(2)]) seeds.add(seed, 'given')
   const named = meet(2)
@@ -82,7 +82,7 @@ t.test('a seed is not dialled while the incarnation lives that has answered ther
   t.strictSame(new Set(names(11_000)), new Set(['seed.example.com:9000', nameOf(2)]))
 })
 
-t.test('all listed addresses have their turn before one has a second, three at a time', async (t) => {
+t.test('every listed address is dialed once, three at a time, before any is retried', async (t) => {
   const { seeds, dials } = setting()
   const addresses = Array.from({ length: 91 }, (_, i) => nameOf(i + 1))
   seeds.list(seedFunctionName, addresses, 0)
@@ -96,7 +96,7 @@ t.test('all listed addresses have their turn before one has a second, three at a
   )
 })
 
-t.test('an address is no longer dialled when no seed lists it', async (t) => {
+t.test('an address is no longer dialed once no seed lists it', async (t) => {
   const { seeds, names } = setting()
   seeds.list('a:9000', [nameOf(1), nameOf(2)], 0)
   seeds.list('b:9000', [nameOf(2)], 0)
@@ -108,7 +108,7 @@ t.test('an address is no longer dialled when no seed lists it', async (t) => {
   t.strictSame(seeds.dropped, new Set([nameOf(1), nameOf(2)]))
 })
 
-t.test('a host name stands for its addresses, unless it is the name of a peer', async (t) => {
+t.test('a host name is replaced by its addresses, unless it is the name of a peer', async (t) => {
   const { seeds, meet, names } = setting()
   seeds.add(nameOf(1), 'given')
   seeds.list(nameOf(1), ['192.0.2.1:9000', nameOf(0)], 0)
@@ -117,7 +117,7 @@ t.test('a host name stands for its addresses, unless it is the name of a peer', 
   t.strictSame([seeds.addresses(), names(10_000)], [[nameOf(1)], []])
 })
 
-t.test('listed addresses wait while the peer copies its cluster', async (t) => {
+t.test('listed addresses are not dialed during the initial sync', async (t) => {
   const { world, seeds, meet, names } = setting()
   seeds.add('peers:9000', 'given')
   seeds.onResponse('peers:9000', meet(2))
@@ -141,7 +141,7 @@ function refusals(cluster: Cluster, peer: Peer): number[] {
   return counts
 }
 
-t.test('a stopped seed gets one dial and one probe a second, also if no datagram holds all members', async (t) => {
+t.test('a stopped seed gets one dial and one probe per second, even if the members exceed a datagram', async (t) => {
   const cluster = Cluster.formed(2, { maxDatagramBytes: 250 })
   const [seed, peer] = cluster.peers as [Peer, Peer]
   for (let i = 0; i < 30; i++) {
@@ -158,7 +158,7 @@ t.test('a stopped seed gets one dial and one probe a second, also if no datagram
   t.equal(peer.gossip.view.stats.exchanges.regular - before, 10)
 })
 
-t.test('two seeds that refuse each other pause between dials, also if no datagram holds their logs', async (t) => {
+t.test("two seeds that refuse each other's connections back off, even if their logs exceed a datagram", async (t) => {
   const cluster = new Cluster()
   const [a, b] = [cluster.add(), cluster.add()]
   const counts = refusals(cluster, a)
@@ -169,7 +169,7 @@ t.test('two seeds that refuse each other pause between dials, also if no datagra
   t.match(a.reported('rejected').at(-1), { from: b.name, cause: 'blocked' })
 })
 
-t.test('a seed is reported as blocked only if a dial fails that started after it had responded', async (t) => {
+t.test('a seed is reported as blocked only if a dial that started after its response fails', async (t) => {
   const { seeds, refuse, respond } = setting()
   seeds.add(nameOf(1), 'given')
   for (let i = 0; i < 3; i++) refuse()
@@ -178,7 +178,7 @@ t.test('a seed is reported as blocked only if a dial fails that started after it
   t.ok(respond())
 })
 
-t.test('a probe response that arrives after the connection opened is not held against a restarted seed', async (t) => {
+t.test('a probe response that arrives after connecting does not mark a restarted seed as blocked', async (t) => {
   const { memberList, seeds, meet, refuse, respond } = setting()
   seeds.add(nameOf(1), 'given')
   refuse()

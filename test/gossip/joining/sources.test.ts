@@ -49,7 +49,7 @@ long('a join waits for rewritten keys while their writer is briefly blocked', as
   }
 })
 
-t.test('a join completes although rewritten keys overload the link', async (t) => {
+t.test('a join completes even if rewritten keys overload the link', async (t) => {
   const { joined } = await joinBusyWriter(t, { load: 2 })
   t.match(await joined(15_000), { isComplete: true })
 })
@@ -124,22 +124,26 @@ seeded('a joining peer sends its log to each seed once', 5, async (t, seed) => {
   }
 })
 
-seeded('a peer that joins through a joining seed receives no old events for current members', 5, async (t, seed) => {
-  const sim = await formed(t, { peers: 1, seed })
-  const sender = sim.peers[0]!
-  for (const i of range(300)) sender.say('e', [i, text(1_000)], { newcomers: false, durationMS: 60_000 })
-  await sim.run(2_000)
-  sim.add()
-  sim.network.link(0, 1, { latencyMs: [20, 21] })
-  await sim.run(70 + 10 * seed)
-  const heard: unknown[] = []
-  sim.add().hear('e', (value) => heard.push(value))
-  sim.network.link(0, 2, { latencyMs: [20, 21] })
-  await sim.run(200)
-  sender.say('e', 'new', { newcomers: false })
-  await sim.run(5_000)
-  t.strictSame([heard.length, heard.at(-1)], [1, 'new'])
-})
+seeded(
+  'a peer that joins through a joining seed gets no old events meant only for existing members',
+  5,
+  async (t, seed) => {
+    const sim = await formed(t, { peers: 1, seed })
+    const sender = sim.peers[0]!
+    for (const i of range(300)) sender.say('e', [i, text(1_000)], { newcomers: false, durationMS: 60_000 })
+    await sim.run(2_000)
+    sim.add()
+    sim.network.link(0, 1, { latencyMs: [20, 21] })
+    await sim.run(70 + 10 * seed)
+    const heard: unknown[] = []
+    sim.add().hear('e', (value) => heard.push(value))
+    sim.network.link(0, 2, { latencyMs: [20, 21] })
+    await sim.run(200)
+    sender.say('e', 'new', { newcomers: false })
+    await sim.run(5_000)
+    t.strictSame([heard.length, heard.at(-1)], [1, 'new'])
+  },
+)
 
 seeded("a join doesn't give up while its requests wait behind its own writes in the OS buffers", 3, async (t, seed) => {
   const sim = await formed(t, { peers: 3, seed, latencyMs: [10, 11] })

@@ -9,7 +9,7 @@ for (const [size, count, seeds, test] of [
   [24, 12, 40, long],
 ] as const) {
   // About one run in ten takes longer than 3 seconds, depending on the timing of the heartbeats.
-  void test(`all notice in about 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
+  void test(`survivors detect in about 3 s that ${count} ring neighbors out of ${size} peers are silent`, async (t) => {
     const times = Array.from({ length: seeds }, (_, i) => {
       const cluster = Cluster.formed(size, {}, i + 1)
       cluster.run(10_000)
@@ -20,7 +20,7 @@ for (const [size, count, seeds, test] of [
   })
 }
 
-t.test('stand-ins confirm the suspicion of a peer that has one observer left', async (t) => {
+t.test('backup observers confirm a suspicion when a peer has only one observer left', async (t) => {
   const cluster = Cluster.formed(12)
   const ring = ringOf(cluster)
   const ms = fail(
@@ -31,7 +31,7 @@ t.test('stand-ins confirm the suspicion of a peer that has one observer left', a
   t.ok(ms <= 3_000, `${ms} ms`)
 })
 
-t.test('ring neighbours survive a common stall of 1.75 seconds, whenever it begins', async (t) => {
+t.test('ring neighbors survive a simultaneous stall of 1.75 seconds, regardless of when it starts', async (t) => {
   const cluster = Cluster.formed(12)
   const ring = ringOf(cluster)
   for (let i = 0; i < 20; i++) {
@@ -44,7 +44,7 @@ t.test('ring neighbours survive a common stall of 1.75 seconds, whenever it begi
   )
 })
 
-t.test('a peer that is cut off does not stand in for others', async (t) => {
+t.test('an isolated peer does not act as a backup observer', async (t) => {
   const cluster = Cluster.formed(20)
   const one = cluster.peers[3]!
   one.silent = true

@@ -54,7 +54,7 @@ function pausesOf(times: readonly number[]): number[] {
 }
 
 for (const size of [3, 7]) {
-  t.test(`one of ${size} idle peers wakes for its heartbeats, also after a member has left`, async (t) => {
+  t.test(`each of ${size} idle peers wakes only for its heartbeats, even after a member has left`, async (t) => {
     tune(t, true)
     const cluster = idleCluster(size + 1)
     const before = wakesIn(cluster, 30)
@@ -67,7 +67,7 @@ for (const size of [3, 7]) {
   })
 }
 
-t.test('an idle peer forgets a member that has left on time', async (t) => {
+t.test('an idle peer forgets a departed member after exactly forgetAfterMs', async (t) => {
   const cluster = Cluster.formed(3, { forgetAfterMs: 100_000 })
   const [one, , leaver] = cluster.peers as [Peer, Peer, Peer]
   leaver.leave()
@@ -75,7 +75,7 @@ t.test('an idle peer forgets a member that has left on time', async (t) => {
   t.equal(Math.round(one.toldAt('peer:forgotten', leaver)! - one.toldAt('peer:stop', leaver)!), 100_000)
 })
 
-t.test('an idle peer dials its seed again within a second after that has left', async (t) => {
+t.test('an idle peer keeps dialing a seed that has left about once per second', async (t) => {
   const cluster = idleCluster(3)
   const seed = cluster.peers[0]!
   seed.leave()
@@ -84,7 +84,7 @@ t.test('an idle peer dials its seed again within a second after that has left', 
   t.ok(cluster.until(() => successor.live().length === 2, 5_000) <= 1_100)
 })
 
-t.test('a peer does not rest after a write, or while a heartbeat is overdue', async (t) => {
+t.test('a peer exits idle mode after a write, or while a heartbeat is overdue', async (t) => {
   const cluster = idleCluster(3)
   const [one, other] = cluster.peers as [Peer, Peer]
   untilResting(cluster, one)
@@ -98,7 +98,7 @@ t.test('a peer does not rest after a write, or while a heartbeat is overdue', as
   t.equal(one.rests, 0)
 })
 
-t.test('the self-check finds work that a rest would skip', async (t) => {
+t.test('the self-check detects pending work that idle mode would skip', async (t) => {
   tune(t, true)
   const cluster = idleCluster(3)
   const { gossip } = cluster.peers[1]!
@@ -107,7 +107,7 @@ t.test('the self-check finds work that a rest would skip', async (t) => {
   t.throws(() => gossip.rest(cluster.now), /broken invariant/)
 })
 
-t.test('digests of an idle peer are 10 s apart, and a write ends that', async (t) => {
+t.test('an idle peer sends digests 10 s apart until a write occurs', async (t) => {
   const cluster = idleCluster(3)
   const { sentAt } = digestsOf(cluster, cluster.peers[0]!)
   cluster.run(60_000)
@@ -118,7 +118,7 @@ t.test('digests of an idle peer are 10 s apart, and a write ends that', async (t
   t.ok(sentAt.length > 0)
 })
 
-t.test('an idle peer repeats a lost digest within 15 s of the one before', async (t) => {
+t.test('an idle peer retries a lost digest within 15 s of the previous one', async (t) => {
   const cluster = idleCluster(3)
   const { sentAt, losing } = digestsOf(cluster, cluster.peers[0]!)
   for (let round = 0; round < 10; round++) {
@@ -147,39 +147,47 @@ function deafen(sim: Simulation): void {
 }
 
 for (const peers of [2, 4, 12]) {
-  seeded(`one of ${peers} peers that receives nothing is dropped once, and returns`, 8, async (t, seed) => {
-    const sim = new Simulation({ peers, seed, loss: 0.01 })
-    await sim.run(4_000)
-    const healthy = from(1, sim)
-    const [drops, falseDrops] = [dropsOf(sim, healthy, [0]), dropsOf(sim, healthy)]
-    const once = healthy.map((observer) => `${observer} dropped 0`).toSorted()
-    deafen(sim)
-    await sim.run(10_000)
-    t.strictSame(drops.toSorted(), once, 'within ten seconds')
-    await sim.run(20_000)
-    sim.heal()
-    await sim.run(5_000)
-    t.ok(isWhole(sim))
-    t.strictSame([drops.toSorted(), falseDrops, sim.violations], [once, [], []])
-  })
+  seeded(
+    `one of ${peers} peers that receives nothing is dropped once, and rejoins after healing`,
+    8,
+    async (t, seed) => {
+      const sim = new Simulation({ peers, seed, loss: 0.01 })
+      await sim.run(4_000)
+      const healthy = from(1, sim)
+      const [drops, falseDrops] = [dropsOf(sim, healthy, [0]), dropsOf(sim, healthy)]
+      const once = healthy.map((observer) => `${observer} dropped 0`).toSorted()
+      deafen(sim)
+      await sim.run(10_000)
+      t.strictSame(drops.toSorted(), once, 'within ten seconds')
+      await sim.run(20_000)
+      sim.heal()
+      await sim.run(5_000)
+      t.ok(isWhole(sim))
+      t.strictSame([drops.toSorted(), falseDrops, sim.violations], [once, [], []])
+    },
+  )
 }
 
-seeded('peers of one machine that hear only each other are dropped once, and return', 8, async (t, seed) => {
-  const sim = new Simulation({ peers: 7, seed })
-  await sim.run(4_000)
-  const [sick, healthy] = [[0, 1, 2], from(3, sim)]
-  const [drops, falseDrops] = [dropsOf(sim, healthy, sick), dropsOf(sim, healthy)]
-  for (const other of healthy) for (const one of sick) sim.network.cut(other, one)
-  await sim.run(20_000)
-  t.strictSame([drops.length, new Set(drops).size], [12, 12])
-  t.ok(healthy.every((index) => sim.peers[index]!.livePeers().length === 3))
-  sim.heal()
-  await sim.run(2_000)
-  t.ok(isWhole(sim))
-  t.strictSame([falseDrops, sim.violations], [[], []])
-})
+seeded(
+  'peers on one machine that receive only from each other are dropped once, and rejoin later',
+  8,
+  async (t, seed) => {
+    const sim = new Simulation({ peers: 7, seed })
+    await sim.run(4_000)
+    const [sick, healthy] = [[0, 1, 2], from(3, sim)]
+    const [drops, falseDrops] = [dropsOf(sim, healthy, sick), dropsOf(sim, healthy)]
+    for (const other of healthy) for (const one of sick) sim.network.cut(other, one)
+    await sim.run(20_000)
+    t.strictSame([drops.length, new Set(drops).size], [12, 12])
+    t.ok(healthy.every((index) => sim.peers[index]!.livePeers().length === 3))
+    sim.heal()
+    await sim.run(2_000)
+    t.ok(isWhole(sim))
+    t.strictSame([falseDrops, sim.violations], [[], []])
+  },
+)
 
-t.test('a peer that can receive but not send drops the others, and reports none of them later', async (t) => {
+t.test('a peer that can receive but not send drops the others without logging their deaths', async (t) => {
   const sim = new Simulation({ peers: 8 })
   await sim.run(4_000)
   for (const other of from(1, sim)) sim.network.cut(0, other)
@@ -193,7 +201,7 @@ t.test('a peer that can receive but not send drops the others, and reports none 
 })
 
 for (const peers of [2, 6]) {
-  seeded(`one of ${peers} peers stays a member while all others are blocked`, 8, async (t, seed) => {
+  seeded(`one of ${peers} peers stays a member while all the others are stalled`, 8, async (t, seed) => {
     const sim = new Simulation({ peers, seed })
     await sim.run(4_000)
     const drops = dropsOf(sim, from(1, sim), [0])
@@ -207,7 +215,7 @@ for (const peers of [2, 6]) {
   })
 }
 
-t.test('a peer that is alone goes on counting its heartbeats', async (t) => {
+t.test('a lone peer keeps incrementing its heartbeat counter', async (t) => {
   const cluster = new Cluster()
   const { gossip, name } = cluster.add().start(1)
   cluster.run(10_000)

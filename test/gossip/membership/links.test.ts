@@ -12,20 +12,20 @@ for (const [size, count] of [
   [12, 11],
   [30, 29],
 ] as const) {
-  t.test(`all notice within 20 ms that ${count} ring neighbours of ${size} peers have crashed`, async (t) => {
+  t.test(`all survivors detect within 20 ms that ${count} ring neighbors out of ${size} peers crashed`, async (t) => {
     const cluster = Cluster.formed(size)
     cluster.run(10_000)
     t.ok(fail(cluster, ringOf(cluster).slice(0, count), 'crash') <= 20)
   })
 }
 
-t.test('all notice ring neighbours that crash one after the other, the outer ones first', async (t) => {
+t.test('all survivors detect ring neighbors that crash one after another, from the outside in', async (t) => {
   const cluster = Cluster.formed(16)
   const ring = ringOf(cluster)
   for (const i of [0, 4, 1, 3, 2]) t.ok(fail(cluster, [ring[i]!], 'crash') <= 20, `position ${i}`)
 })
 
-t.test('all notice a crash between neighbours that have just left', async (t) => {
+t.test('all survivors detect the crash of a peer whose ring neighbors have just left', async (t) => {
   const cluster = Cluster.formed(16)
   const ring = ringOf(cluster)
   for (const i of [0, 1, 3, 4]) {
@@ -35,14 +35,14 @@ t.test('all notice a crash between neighbours that have just left', async (t) =>
   t.ok(fail(cluster, [ring[2]!], 'crash') <= 50)
 })
 
-t.test('the survivors of a crash return to four connections', async (t) => {
+t.test('after a crash, each survivor returns to four connections', async (t) => {
   const cluster = Cluster.formed(20)
   fail(cluster, ringOf(cluster).slice(0, 6), 'crash')
   cluster.run(2_000)
   t.same(new Set(cluster.peers.filter(({ up }) => up).map(({ links }) => links.length)), new Set([4]))
 })
 
-t.test('a call is not lost in a connection to the former process of a machine that has failed', async (t) => {
+t.test('a call is not lost on a stale connection to a peer that lost power and restarted', async (t) => {
   const sim = new Simulation({ peers: 12, seed: 1 })
   const serve = (peer: Telepathine): unknown => new Dispatcher(peer).serve('echo', (input) => input)
   const [worker, ...others] = sim.peers as [Telepathine, ...Telepathine[]]

@@ -24,7 +24,7 @@ function recipients(cluster: Cluster, { name }: Peer): number {
   return beats.length / new Set(beats).size
 }
 
-t.test('observers take turns, and eight receive every heartbeat beside an older release', async (t) => {
+t.test('heartbeats rotate among observers, but go to all eight while an older release is present', async (t) => {
   const cluster = Cluster.formed(12)
   const one = cluster.peers[0]!
   cluster.keepsMessages = true
@@ -42,7 +42,7 @@ t.test('observers take turns, and eight receive every heartbeat beside an older 
   t.equal(recipients(cluster, one), 2)
 })
 
-t.test('observers take turns, even if peers learn late what a newcomer understands', async (t) => {
+t.test("heartbeats rotate among observers even if a new peer's capabilities arrive late", async (t) => {
   // With this much metadata, the introductions of two new peers fit in one datagram, but the second peer's capabilities
   // don't.
   const cluster = new Cluster({ metadata: new Uint8Array(600) })
@@ -56,7 +56,7 @@ t.test('observers take turns, even if peers learn late what a newcomer understan
   for (const peer of cluster.peers) t.equal(recipients(cluster, peer), 2, peer.name)
 })
 
-long('observers keep their turns while others join', async (t) => {
+long('the heartbeat rotation stays on schedule while other peers join', async (t) => {
   const cluster = Cluster.formed(12)
   const first = [...cluster.peers]
   let late = 0
@@ -69,7 +69,7 @@ long('observers keep their turns while others join', async (t) => {
   t.ok(late < 35, `${late} heartbeats are late`)
 })
 
-t.test('a live peer that refused a connection refutes its death at once', async (t) => {
+t.test('a live peer that refused a connection refutes its death immediately', async (t) => {
   const cluster = Cluster.formed(9)
   // Avoid the first peer, because it is the seed and the others would keep contacting it anyway.
   const one = cluster.peers[1]!
@@ -82,7 +82,7 @@ t.test('a live peer that refused a connection refutes its death at once', async 
   }
 })
 
-t.test('unanswered bytes on a connection count as lag until the peer answers', async (t) => {
+t.test('unacknowledged bytes on a connection are reported as lag until the peer responds', async (t) => {
   const cluster = Cluster.formed(3, {}, 5)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
   const mute = (): (number | undefined)[] => [
@@ -107,7 +107,7 @@ t.test('unanswered bytes on a connection count as lag until the peer answers', a
   t.strictSame(mute(), [0, 0], 'the connection was replaced')
 })
 
-long('both sides of a partition find all peers of the other one dead within seconds', async (t) => {
+long('each side of a partition declares all peers on the other side dead within seconds', async (t) => {
   const cluster = Cluster.formed(50, {}, 3)
   const sides = [0, 1].map((side) => cluster.peers.filter((_, i) => i % 2 === side)) as [Peer[], Peer[]]
   for (const one of sides[0]) for (const other of sides[1]) cluster.cut(one, other)
@@ -117,7 +117,7 @@ long('both sides of a partition find all peers of the other one dead within seco
   }
 })
 
-long('the last of 100 peers finds all others dead, and spends no survey on those that are dead already', async (t) => {
+long('the last of 100 peers declares all others dead, without wasting probes on known dead peers', async (t) => {
   // Individual runs take 13 to 24 seconds, so the test checks the mean.
   const times = [1, 2, 3, 4, 5, 6].map((seed) => {
     const cluster = Cluster.formed(100, {}, seed)
@@ -128,7 +128,7 @@ long('the last of 100 peers finds all others dead, and spends no survey on those
   t.ok(times.reduce((sum, ms) => sum + ms) / times.length <= 10_000 + 100 * 99, `${times.join(', ')} ms`)
 })
 
-t.test('observers that take turns notice a silent peer within 2.5 seconds, and do not suspect live ones', async (t) => {
+t.test('rotating observers detect a silent peer within 2.5 seconds, and do not suspect live peers', async (t) => {
   const cluster = Cluster.formed(12, {}, 3)
   cluster.run(20_000)
   for (const peer of cluster.peers) t.same(peer.reported('suspected'), [])
@@ -138,7 +138,7 @@ t.test('observers that take turns notice a silent peer within 2.5 seconds, and d
   t.ok(cluster.until(isNoticed, 5_000) <= 2_500)
 })
 
-long('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) => {
+long('a peer survives a stall of 1.75 seconds, regardless of when it starts', async (t) => {
   const cluster = Cluster.formed(12, {}, 3)
   for (let i = 0; i < 48; i++) {
     cluster.peers[i % 12]!.stalledUntil = cluster.now + 1_750
@@ -154,7 +154,7 @@ long('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) =>
   )
 })
 
-t.test('a peer that slept finds within seconds that another one fell silent meanwhile', async (t) => {
+t.test('a peer that resumes from a long stall detects within seconds that another went silent', async (t) => {
   const cluster = Cluster.formed(3)
   const [sleeper, victim] = [cluster.peers[1]!, cluster.peers[2]!]
   sleeper.stalledUntil = cluster.now + 70_000
@@ -170,7 +170,7 @@ t.test('a peer that slept finds within seconds that another one fell silent mean
   t.ok(cluster.until(() => !sleeper.live().includes(victim.name), 100_000) <= 5_000)
 })
 
-t.test('a death counts at peers that know a later heartbeat than its sender', async (t) => {
+t.test('peers accept a reported death even if they know a later heartbeat than the reporter', async (t) => {
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [victim, caller] = [ring[0]!, ring[7]!]
@@ -188,7 +188,7 @@ t.test('a death counts at peers that know a later heartbeat than its sender', as
   )
 })
 
-t.test('a peer that both rings missed has the key within 200 ms', async (t) => {
+t.test('a peer that misses a broadcast on both rings receives the key within 200 ms', async (t) => {
   const cluster = Cluster.formed(12)
   const origin = cluster.peers[0]!
   for (const peer of cluster.peers.slice(1)) {
@@ -202,7 +202,7 @@ t.test('a peer that both rings missed has the key within 200 ms', async (t) => {
   }
 })
 
-t.test('constant changes cause at most four follow-up heartbeats a second', async (t) => {
+t.test('constant changes cause at most four follow-up heartbeats per second', async (t) => {
   const cluster = Cluster.formed(12)
   const [origin, other] = [cluster.peers[0]!, cluster.peers[1]!]
   const before = other.gossip.view.stats.sent.liveness.messages
@@ -214,7 +214,7 @@ t.test('constant changes cause at most four follow-up heartbeats a second', asyn
   t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
 })
 
-t.test('a refutation ends a suspicion at a peer that learned its heartbeat earlier', async (t) => {
+t.test('a refutation clears a suspicion even if the peer already knew the refuting heartbeat', async (t) => {
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [suspect, other] = [ring[0]!, ring[7]!]
@@ -256,7 +256,7 @@ async function healingBytes(peers: number): Promise<number> {
   return (sim.stats().bytes - before) / peers
 }
 
-long('the healing of a partition costs each peer no more than in proportion to the peers', async (t) => {
+long('the per-peer traffic to heal a partition grows at most linearly with the cluster size', async (t) => {
   const [small, large] = [await healingBytes(16), await healingBytes(48)]
   t.ok(large < 4 * small && large < 100_000, `${Math.round(small)} and ${Math.round(large)} bytes`)
 })

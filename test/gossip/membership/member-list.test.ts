@@ -17,7 +17,7 @@ const met = (home: Home, incarnation = 1, now = 1_000): Member => {
 
 const kinds = (home: Home): string[] => home.notices().map(({ kind }) => kind)
 
-t.test('the local peer is a member from the beginning, on both rings', async (t) => {
+t.test('the local peer is a member from the start, on both rings', async (t) => {
   const { memberList } = new Home()
   t.equal(memberList.getByName(nameOf(0)), memberList.self)
   t.equal(memberList.getById(memberList.self.identity.id), memberList.self)
@@ -44,7 +44,7 @@ t.test('getOrAdd returns a known member', async (t) => {
   t.equal(home.memberList.getByName(nameOf(1))?.state, 'alive')
 })
 
-t.test('the peers of one process hold an identity once, and only while it is that of a member', async (t) => {
+t.test('peers in one process share an identity object, which is cached only while a member uses it', async (t) => {
   const isHeld = (name: string, incarnation: number): boolean => {
     const [first, second] = [getIdentity(name, incarnation), getIdentity(name, incarnation)]
     return first === second
@@ -65,7 +65,7 @@ t.test('the peers of one process hold an identity once, and only while it is tha
   t.notOk(isHeld('gone.example:1', 1), 'dead for too long to become a member')
 })
 
-t.test('a newer incarnation replaces the older one and its keys at once', async (t) => {
+t.test('a newer incarnation immediately replaces the older one and removes its keys', async (t) => {
   const home = new Home()
   const older = met(home)
   home.notices()
@@ -101,7 +101,7 @@ t.test('a member that is added as dead is not reported as started', async (t) =>
   t.same([member.liveness.deadBeat, member.liveness.stoppedAt, home.memberList.liveCount], [7, 800, 0])
 })
 
-t.test('a stop is reported once with its reason, and a revival as a start', async (t) => {
+t.test('emits peer:stop once with its reason, and peer:start on revival', async (t) => {
   const home = new Home()
   const member = met(home)
   home.notices()
@@ -117,7 +117,7 @@ t.test('a stop is reported once with its reason, and a revival as a start', asyn
   t.same([member.state, member.liveness.stoppedAt, home.memberList.liveCount], ['alive', Infinity, 1])
 })
 
-t.test('leaving is reported as the reason', async (t) => {
+t.test('peer:stop has the reason left when a member leaves', async (t) => {
   const home = new Home()
   const member = met(home)
   home.notices()
@@ -145,7 +145,7 @@ t.test('a forgotten member returns only with a higher heartbeat or incarnation',
   t.ok(other.memberList.getOrAdd(nameOf(1), 2, 0, undefined, 3_000))
 })
 
-t.test('an incarnation before a forgotten one is not added', async (t) => {
+t.test('an incarnation older than a forgotten one is not added', async (t) => {
   const home = new Home()
   home.memberList.forget(met(home, 5), 2_000)
   for (const incarnation of [1, 4]) {
@@ -155,13 +155,13 @@ t.test('an incarnation before a forgotten one is not added', async (t) => {
   t.notOk(home.memberList.isIgnored(getIdentity(nameOf(1), 6).id))
 })
 
-t.test('a member that died too long ago to be shared is not added', async (t) => {
+t.test('a member that died too long ago to still be gossiped is not added', async (t) => {
   const { memberList } = new Home({ forgetAfterMs: 1_000 })
   t.equal(memberList.getOrAdd(nameOf(1), 1, 0, { how: 'left', agoMs: 500 }, 5_000), undefined)
   t.equal(memberList.getOrAdd(nameOf(1), 1, 0, { how: 'left', agoMs: 499 }, 5_000)?.liveness.stoppedAt, 4_501)
 })
 
-t.test('the number of remembered forgotten members is bounded', async (t) => {
+t.test('the record of forgotten members is bounded', async (t) => {
   const home = new Home()
   const names: string[] = []
   for (let i = 1; i <= 5_000; i++) {
@@ -175,7 +175,7 @@ t.test('the number of remembered forgotten members is bounded', async (t) => {
   t.equal(home.memberList.size, 1)
 })
 
-t.test('at most maxPeers others are members, and a member can still be replaced by its next incarnation', async (t) => {
+t.test('maxPeers limits the number of members, but a new incarnation can still replace an old one', async (t) => {
   const home = new Home({ maxPeers: 3 })
   for (let i = 1; i <= 10; i++) home.memberList.getOrAdd(nameOf(i), 1, 0, undefined, 1_000)
   t.equal(home.memberList.size, 4)
@@ -184,7 +184,7 @@ t.test('at most maxPeers others are members, and a member can still be replaced 
   t.ok(home.memberList.getOrAdd(nameOf(9), 1, 0, undefined, 1_000))
 })
 
-t.test('recentlyChanged returns the members of the last three seconds, the latest last', async (t) => {
+t.test('recentlyChanged returns the members changed in the last three seconds, oldest first', async (t) => {
   const home = new Home()
   const add = (i: number): Member => home.memberList.getOrAdd(nameOf(i), 1, 0, undefined, 1_000) as Member
   const [a, b, c] = [add(1), add(2), add(3)]
@@ -205,7 +205,7 @@ t.test('recentlyChanged returns the members of the last three seconds, the lates
   t.equal(home.memberList.recentlyChanged(9_000).length, 256, 'and at most 256')
 })
 
-t.test('dead members are shared and summed for half of forgetAfterMs', async (t) => {
+t.test('dead members are gossiped and included in the summary for half of forgetAfterMs', async (t) => {
   const home = new Home({ forgetAfterMs: 1_000 })
   const alone = home.memberList.summaryValue(1_000)
   const member = met(home)
@@ -252,7 +252,7 @@ t.test('a new incarnation of the local peer replaces the previous one', async (t
   )
 })
 
-t.test('at maxPeers a live peer takes the place of the member that stopped first', async (t) => {
+t.test('at maxPeers, a live peer evicts the member that stopped first', async (t) => {
   const home = new Home({ maxPeers: 2 })
   const add = (i: number): Member => home.memberList.getOrAdd(nameOf(i), 1, 1, undefined, 0) as Member
   const [first, second] = [add(1), add(2)]
@@ -274,7 +274,7 @@ t.test('at maxPeers a live peer takes the place of the member that stopped first
   ])
 })
 
-t.test('after a split, notices have reported what differs, however long it took', async (t) => {
+t.test('after a partition of any length, notices report the keys that changed', async (t) => {
   for (const splitMs of [2_000, 20_000, 90_000]) {
     const cluster = Cluster.formed(4, { tombstoneGraceMs: 5_000, forgetAfterMs: 60_000 })
     const [a, b, ...others] = cluster.peers as [Peer, Peer, Peer, Peer]
@@ -302,7 +302,7 @@ t.test('after a split, notices have reported what differs, however long it took'
   }
 })
 
-t.test('a joining peer remembers a whole list of logs that it need not wait for, within a limit', async (t) => {
+t.test('a joining peer remembers a full list of obsolete logs, up to a limit', async (t) => {
   const { memberList } = new Home({ maxPeers: 6_000 })
   memberList.isJoining = true
   const ids = Array.from({ length: 11_000 }, (_, id) => id)

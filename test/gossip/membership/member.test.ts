@@ -18,7 +18,7 @@ t.test('a suspect is live; dead peers and peers that left are not', async (t) =>
   t.equal(member.name, nameOf(1))
 })
 
-t.test('metadata and capabilities count as entries before a member has a log', async (t) => {
+t.test('metadata and capabilities advance maxVersion before a member has a log', async (t) => {
   const member = new Member(getIdentity(nameOf(1), 1))
   t.same([member.introduced, member.maxVersion, member.gcVersion], [false, 0, 0])
   member.metadata = new Uint8Array(0)
@@ -27,7 +27,7 @@ t.test('metadata and capabilities count as entries before a member has a log', a
   t.equal(member.maxVersion, 2)
 })
 
-t.test('members share each initial state until their first write to it', async (t) => {
+t.test('members share each initial state object until they first write to it', async (t) => {
   const writes = {
     liveness: (member: Member) => LivenessState.markProbed(member, 7),
     connection: (member: Member) => ConnectionState.addToBacklog(member, thresholds.highWaterMarkBytes),

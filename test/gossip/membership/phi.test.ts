@@ -31,7 +31,7 @@ t.test('zScoreToPhi matches the normal distribution to six digits, for large dev
   t.ok(Number.isFinite(zScoreToPhi(1e6)))
 })
 
-t.test('phi never falls during a silence', async () => {
+t.test('phi never decreases while no heartbeat arrives', async () => {
   const intervals = fc.array(fc.integer({ min: 1, max: 3_000 }), { maxLength: 150 })
   holds(
     fc.property(intervals, fc.nat(20_000), fc.nat(20_000), (intervals, a, b) => {
@@ -68,7 +68,7 @@ t.test('phi is 0 before the first heartbeat', async (t) => {
   t.equal(detector.phi(1e9), 0)
 })
 
-t.test('expect starts the silence without counting an interval', async (t) => {
+t.test('expect restarts the timer without recording an interval', async (t) => {
   const [expected, beaten] = [new PhiAccrualDetector(), new PhiAccrualDetector()]
   expected.expect(5_000)
   beaten.heartbeat(5_000)
@@ -78,7 +78,7 @@ t.test('expect starts the silence without counting an interval', async (t) => {
   t.equal(expected.phi(7_000), beaten.phi(6_500))
 })
 
-t.test('phi stays low after a small delay of regular heartbeats, and during an acceptable pause', async (t) => {
+t.test('phi stays low when a regular heartbeat is slightly late, and during an acceptable pause', async (t) => {
   const strict = new PhiAccrualDetector({ firstIntervalMs: 500 })
   const patient = new PhiAccrualDetector({ firstIntervalMs: 500, acceptablePauseMs: 1_000 })
   for (let now = 0; now <= 100_000; now += 500) for (const detector of [strict, patient]) detector.heartbeat(now)
@@ -87,7 +87,7 @@ t.test('phi stays low after a small delay of regular heartbeats, and during an a
   t.equal(patient.phi(101_625), strict.phi(100_625))
 })
 
-t.test('an observer of every second heartbeat can learn others at any time', async (t) => {
+t.test('extra heartbeats do not change the deadline for an observer that expects every second one', async (t) => {
   const [regular, busy] = [new PhiAccrualDetector(), new PhiAccrualDetector()]
   for (const detector of [regular, busy]) detector.expect(0)
   for (let now = 1_000; now <= 50_000; now += 1_000) {
@@ -98,7 +98,7 @@ t.test('an observer of every second heartbeat can learn others at any time', asy
   t.equal(busy.deadline(8), regular.deadline(8))
 })
 
-t.test('the first interval counts as two samples', async (t) => {
+t.test('firstIntervalMs has the weight of two samples', async (t) => {
   const detector = new PhiAccrualDetector({ firstIntervalMs: 600 })
   detector.heartbeat(0)
   detector.heartbeat(300)
@@ -106,7 +106,7 @@ t.test('the first interval counts as two samples', async (t) => {
   t.ok(Math.abs(detector.phi(300 + mean) - Math.log10(2)) < 1e-6)
 })
 
-t.test('intervals before the window do not count', async (t) => {
+t.test('intervals older than the sample window are ignored', async (t) => {
   const detector = new PhiAccrualDetector({ firstIntervalMs: 100, windowSize: 10 })
   const fresh = new PhiAccrualDetector({ firstIntervalMs: 100, windowSize: 10 })
   let now = 0
@@ -119,7 +119,7 @@ t.test('intervals before the window do not count', async (t) => {
   t.equal(detector.phi(now + 250), fresh.phi(then + 250))
 })
 
-t.test("forgive shortens the silence by the observer's own stall, and no more", async (t) => {
+t.test("forgive discounts the observer's own stall from the time since the last heartbeat", async (t) => {
   const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
   detector.heartbeat(0)
   const usual = detector.phi(600)
@@ -129,7 +129,7 @@ t.test("forgive shortens the silence by the observer's own stall, and no more", 
   t.equal(detector.lastHeartbeat, 4_000, 'never into the future')
 })
 
-t.test('a second heartbeat at the same time counts no interval', async (t) => {
+t.test('repeated heartbeats with the same timestamp record no interval', async (t) => {
   const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
   const before = new PhiAccrualDetector({ firstIntervalMs: 500 })
   before.heartbeat(0)

@@ -5,7 +5,7 @@ import { long } from '../../fixtures/long.js'
 
 const options = { forgetAfterMS: 20_000 }
 
-long('sleepers do not pass on the keys of an owner that the others have forgotten', async (t) => {
+long('peers that resume from a long stall do not spread the keys of a forgotten peer', async (t) => {
   for (const [sleepers, silent] of [
     [[3], false],
     [[3], true],
@@ -32,7 +32,7 @@ long('sleepers do not pass on the keys of an owner that the others have forgotte
   }
 })
 
-t.test('after all have slept, a newcomer gets the keys of all at once', async (t) => {
+t.test('after the whole cluster resumes from a long stall, a joining peer gets all keys promptly', async (t) => {
   const sim = new Simulation({ peers: 4, options })
   await sim.run(2_000)
   for (const peer of sim.peers) peer.set('key', peer.name)

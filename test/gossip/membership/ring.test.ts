@@ -44,7 +44,7 @@ function broadcast(
   return got
 }
 
-t.test('arcs without some members reach each of the others exactly once', async () => {
+t.test('arcs that exclude some members reach each remaining member exactly once', async () => {
   holds(
     fc.property(some, which, fc.integer({ min: 1, max: 9 }), fc.array(fc.nat()), (members, which, count, picks) => {
       const [origin, ...others] = members as [Member, ...Member[]]
@@ -87,7 +87,7 @@ t.test('a broadcast needs a logarithmic number of hops', async (t) => {
   t.equal(deepest, 3, '8 + 64 + 512 > 300')
 })
 
-t.test('a member that is not on the ring reaches all others', async () => {
+t.test('a broadcast from a member that is not on the ring reaches all others', async () => {
   holds(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), (members, which, arcs) => {
       const [origin, ...others] = members as [Member, ...Member[]]
@@ -97,7 +97,7 @@ t.test('a member that is not on the ring reaches all others', async () => {
   )
 })
 
-t.test('unreachable members do not keep a broadcast from the others', async () => {
+t.test('unreachable members do not prevent a broadcast from reaching the others', async () => {
   holds(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), fc.func(fc.boolean()), (members, which, arcs, coin) => {
       const [origin] = members as [Member]
@@ -133,7 +133,7 @@ t.test('an arc has an unreachable head only if all its members are unreachable',
   )
 })
 
-t.test('names order members with equal positions', async (t) => {
+t.test('members with equal positions are ordered by name', async (t) => {
   const [a, b] = [1, 2].map((i) => new Member({ ...getIdentity(nameOf(i), 1), positions: [7, 7] })) as [Member, Member]
   for (const members of [
     [a, b],
@@ -146,7 +146,7 @@ t.test('names order members with equal positions', async (t) => {
   }
 })
 
-t.test('members with different views of the ring neither loop nor flood', async () => {
+t.test('a broadcast neither loops nor floods when members have different views of the ring', async () => {
   holds(
     fc.property(
       some,
@@ -172,7 +172,7 @@ t.test('members with different views of the ring neither loop nor flood', async 
   )
 })
 
-t.test('following and preceding are inverse', async () => {
+t.test('following and preceding are inverses of each other', async () => {
   holds(
     fc.property(some, which, fc.integer({ min: 1, max: 12 }), (members, which, count) => {
       const ring = ringOf(which, members)
@@ -208,7 +208,7 @@ t.test('members are ordered by position, regardless of the order of additions an
   )
 })
 
-t.test('a ring of one has no neighbours and no arcs', async (t) => {
+t.test('a ring with one member has no neighbors and no arcs', async (t) => {
   const [self] = everybody as [Member]
   const ring = ringOf(0, [self])
   t.same(ring.following(self, 8), [])

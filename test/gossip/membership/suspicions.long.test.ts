@@ -13,7 +13,7 @@ for (const { version, commit } of besideReleases) {
     return sim
   }
 
-  t.test(`refused peers of either release make no new peer drop another, beside ${version}`, async (t) => {
+  t.test(`peers with refused connections do not make upgraded peers drop others, alongside ${version}`, async (t) => {
     const sim = await formed()
     const drops = dropsOf(sim, [4, 5, 6, 7], [1, 2, 4, 5, 6, 7])
     refuseAll(sim, [0, 3])
@@ -25,7 +25,7 @@ for (const { version, commit } of besideReleases) {
     t.strictSame(sim.violations, [])
   })
 
-  t.test(`all notice at once that a peer of either release was killed, beside ${version}`, async (t) => {
+  t.test(`all survivors immediately detect a killed peer of either release, alongside ${version}`, async (t) => {
     const sim = await formed()
     const drops = dropsOf(sim, [1, 2, 4, 5, 6, 7], [0, 3])
     for (const victim of [0, 3]) {
@@ -37,7 +37,7 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
-t.test('healthy peers keep each other while the messages of 4 of 128 peers are held up, twice', async (t) => {
+t.test('healthy peers do not drop each other when traffic for 4 of 128 peers is delayed twice', async (t) => {
   const sim = new Simulation({ peers: 128 })
   await sim.run(15_000)
   const drops = dropsOf(sim, from(4, sim))

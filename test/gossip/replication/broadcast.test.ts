@@ -21,7 +21,7 @@ function routes(cluster: Cluster): number[] {
 
 const times = (count: number, value: number): number[] => Array.from({ length: count }, () => value)
 
-long('up to 64 others, the origin sends a key to each peer itself, and the second ring repeats it', async (t) => {
+long('with up to 64 other peers, the origin sends a key directly, then resends it on the second ring', async (t) => {
   const cluster = Cluster.formed(8)
   const one = cluster.peers[0]!
   const others = cluster.peers.slice(1)
@@ -34,7 +34,7 @@ long('up to 64 others, the origin sends a key to each peer itself, and the secon
   t.same(routes(cluster), [...times(7, 2), ...times(7, 1)])
 })
 
-t.test('of several datagrams within 10 ms, the latest is repeated', async (t) => {
+t.test('only the latest of several datagrams sent within 10 ms is resent', async (t) => {
   const cluster = Cluster.formed(4)
   const one = cluster.peers[0]!
   cluster.keepsMessages = true
@@ -46,7 +46,7 @@ t.test('of several datagrams within 10 ms, the latest is repeated', async (t) =>
   t.same(routes(cluster), [...times(15, 2), ...times(3, 1)])
 })
 
-t.test('a key that is lost on the way to a peer arrives with the repetition', async (t) => {
+t.test('a key that is lost on its way to a peer arrives with the second copy', async (t) => {
   const cluster = Cluster.formed(8)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
   cluster.cut(one, other)
@@ -58,7 +58,7 @@ t.test('a key that is lost on the way to a peer arrives with the repetition', as
   t.equal(other.get(one, 'k'), '1')
 })
 
-t.test('a peer that leaves repeats first what it sent directly', async (t) => {
+t.test('a leaving peer first resends the entries that it had sent directly', async (t) => {
   const cluster = Cluster.formed(8)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
   cluster.cut(one, other)
@@ -74,7 +74,7 @@ for (const [what, cluster] of [
   ['with more peers', Cluster.formed(66)],
   ['beside a peer of an older release', Cluster.formed(6, { capabilities: undefined })],
 ] as const) {
-  t.test(`${what}, both rings carry a key`, async (t) => {
+  t.test(`${what}, a key is broadcast on both rings`, async (t) => {
     cluster.keepsMessages = true
     cluster.peers[0]!.set('k', '1')
     cluster.run(30)
@@ -107,7 +107,7 @@ for (const size of [20, 100]) {
   })
 }
 
-long('a burst waits 100 ms for a congested connection, and then goes around it', async (t) => {
+long('a burst waits 100 ms for a congested connection, then bypasses it', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
@@ -121,7 +121,7 @@ long('a burst waits 100 ms for a congested connection, and then goes around it',
   }
 })
 
-long('a slow connection that keeps draining does not set the pace for the others', async (t) => {
+long('a slow connection that keeps draining does not throttle the other peers', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
@@ -135,14 +135,14 @@ long('a slow connection that keeps draining does not set the pace for the others
   }
 })
 
-t.test('a death reaches every peer although most relays have crashed too', async (t) => {
+t.test('a death report reaches every peer even if most relays have crashed too', async (t) => {
   // Without capabilities, all other entries are sent along the rings, as they are when an older release is present.
   const cluster = Cluster.formed(40, { capabilities: undefined })
   t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 10)
 })
 
 for (const peers of [3, 10]) {
-  t.test(`values of each size around a datagram reach ${peers} peers at once over an MTU of 1,280`, async (t) => {
+  t.test(`values near the datagram size limit reach ${peers} peers promptly with an MTU of 1,280`, async (t) => {
     const sim = new Simulation({ peers })
     // The simulator accounts only for IPv4 headers. IPv6 headers and encryption add another 60 bytes.
     sim.network.set({ mtu: 1_220 })
@@ -158,7 +158,7 @@ for (const peers of [3, 10]) {
   })
 }
 
-t.test('the larger datagram of an earlier release is accepted, and relayed over connections', async (t) => {
+t.test('an oversized datagram from an earlier release is accepted and relayed over connections', async (t) => {
   const cluster = Cluster.formed(5)
   const [writer, relay, ...others] = ringOf(cluster) as [Peer, Peer, ...Peer[]]
   const value = 'x'.repeat(1_280)

@@ -37,7 +37,7 @@ const slowed = (bytesPerSecond: number): FlowControl => {
 
 const about = (actual: number, expected: number): boolean => Math.abs(actual - expected) <= expected / 1_000 + 1
 
-t.test('the rate falls when most partners lack an update older than a second, twice in a row', async (t) => {
+t.test('the rate drops after two reports in a row that most partners lack an update older than 1 s', async (t) => {
   const flow = sending(10 * mega)
   flow.recordReceipt('a', 1, 10_000)
   t.ok(flow.rate >= rateFirst, 'one report can be chance')
@@ -71,7 +71,7 @@ t.test('reports about an idle peer do not change its rate', async (t) => {
   t.equal(flow.rate, rate)
 })
 
-t.test('old reports do not count', async (t) => {
+t.test('outdated reports are ignored', async (t) => {
   const flow = sending(10 * mega)
   for (const other of ['b', 'c', 'd']) flow.recordReceipt(other, 2, 6_000)
   hearsBehind(flow, ['a'])
@@ -113,7 +113,7 @@ t.test('the rate stays within its bounds', async (t) => {
   t.equal(flow.rate, maxRate)
 })
 
-t.test("a peer whose rate never fell does not take over a slow partner's", async (t) => {
+t.test("a peer whose rate has never dropped does not adopt a slow partner's rate", async (t) => {
   const [fresh, tested] = [new FlowControl(), slowed(10 * mega)]
   const { rate } = tested
   tested.share(0, fresh.rate, 60_000)
@@ -159,7 +159,7 @@ t.test('after a decrease, partners cannot raise the rate for five seconds', asyn
   t.ok(flow.rate > rate)
 })
 
-t.test('demand decays', async (t) => {
+t.test('demand decays exponentially over time', async (t) => {
   const flow = new FlowControl()
   flow.recordWrite(2_000, 0)
   t.equal(flow.demand(0), 1_000)
@@ -167,13 +167,13 @@ t.test('demand decays', async (t) => {
   t.ok(flow.demand(60_000) < 1e-6)
 })
 
-t.test('a steady flow has its rate as demand', async (t) => {
+t.test('demand converges to the rate of a steady stream of writes', async (t) => {
   const flow = new FlowControl()
   for (let now = 0; now <= 20_000; now += 10) flow.recordWrite(1_000, now)
   t.ok(Math.abs(flow.demand(20_000) - 100_000) < 2_000, String(flow.demand(20_000)))
 })
 
-t.test('in any second at most the rate, one burst and one overdrawn message are sent', async () => {
+t.test('the bytes sent never exceed the rate limit by more than one burst and one message', async () => {
   const sends = fc.array(fc.record({ after: fc.nat(300), bytes: fc.integer({ min: 1, max: 16_384 }) }), {
     maxLength: 300,
     size: 'max',
@@ -196,7 +196,7 @@ t.test('in any second at most the rate, one burst and one overdrawn message are 
   )
 })
 
-t.test('readyAt returns when an overdraft is paid back', async (t) => {
+t.test('readyAt returns the time at which an overdrawn allowance has recovered', async (t) => {
   const flow = slowed(5_000)
   const allowed = flow.allowance(1_000)
   t.equal(flow.readyAt(1_000), 1_000)
@@ -208,19 +208,19 @@ t.test('readyAt returns when an overdraft is paid back', async (t) => {
   t.equal(flow.readyAt(1_501), 1_501)
 })
 
-t.test('an overdraft is at most one burst, so that pauses stay short', async (t) => {
+t.test('the allowance is overdrawn by at most one burst, which keeps delays short', async (t) => {
   const flow = slowed(5_000)
   flow.allowance(1_000)
   flow.spend(100 * mega, 1_000)
   t.equal(flow.readyAt(1_000), 5_000)
 })
 
-t.test('a message is at most one burst, within the limit', async (t) => {
+t.test('the message size is capped at one burst and at the given limit', async (t) => {
   t.equal(slowed(5_000).messageBytes(60 << 10), 16 << 10)
   t.equal(new FlowControl().messageBytes(60 << 10), 60 << 10)
 })
 
-t.test('the backlog can take one second to send, within the limit', async (t) => {
+t.test('the backlog is capped at one second of sending and at the given limit', async (t) => {
   t.ok(about(slowed(10 * mega).backlogBudget(100 * mega), 7.5 * mega))
   t.equal(slowed(10 * mega).backlogBudget(mega), mega)
   t.equal(slowed(5_000).backlogBudget(mega), 16 << 10)
@@ -235,7 +235,7 @@ t.test("a partner's claimed rate is limited to the maximum", async (t) => {
   t.ok(flow.rate >= minRate)
 })
 
-t.test('lagMs is the age of the oldest update that any partner lacked lately', async (t) => {
+t.test('lagMs is the age of the oldest update that any partner recently lacked', async (t) => {
   const flow = sending(10 * mega)
   t.equal(flow.lagMs(10_000), 0)
   flow.recordReceipt('a', 2, 10_000)
@@ -249,7 +249,7 @@ t.test('lagMs is the age of the oldest update that any partner lacked lately', a
   t.equal(flow.lagMs(13_050), 0)
 })
 
-t.test('the wait for the own rate limit does not lower that limit', async (t) => {
+t.test('waiting for the local rate limit does not lower that limit', async (t) => {
   const cluster = Cluster.formed(2)
   const [writer] = cluster.peers as [Peer]
   const rateAfter = (streamBytesPerMs: number, ms: number): number => {
@@ -269,7 +269,7 @@ t.test('the wait for the own rate limit does not lower that limit', async (t) =>
   t.ok(rateAfter(2_000, 15_000) > 1_000_000)
 })
 
-long('a writer on a slow link leaves the rate of the other writers alone', async (t) => {
+long('a writer on a slow link does not lower the rate of other writers', async (t) => {
   const sim = new Simulation({ peers: 4 })
   const [slow, writer, reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
   await sim.run(3_000)

@@ -27,7 +27,7 @@ function withMessageInTransit(kind: string) {
 }
 
 for (const kind of ['heartbeat', 'digest']) {
-  t.test(`a ${kind} that arrives between a write and its tick is no receipt for that write`, async (t) => {
+  t.test(`a ${kind} that arrives between a write and the next tick does not acknowledge that write`, async (t) => {
     const { cluster, writer, reader, arrive } = withMessageInTransit(kind)
     writer.gossip.set('key', bytesOf('value'), undefined, cluster.now)
     arrive()
@@ -36,7 +36,7 @@ for (const kind of ['heartbeat', 'digest']) {
     t.equal(reader.get(writer, 'key'), 'value')
   })
 
-  t.test(`a stop repairs a lost write although an earlier ${kind} arrives as it begins`, async (t) => {
+  t.test(`a shutdown repairs a lost write even if an earlier ${kind} arrives just as it starts`, async (t) => {
     const { cluster, writer, reader, arrive } = withMessageInTransit(kind)
     cluster.cut(writer, reader)
     writer.gossip.set('key', bytesOf('value'), undefined, cluster.now)
@@ -50,7 +50,7 @@ for (const kind of ['heartbeat', 'digest']) {
   })
 }
 
-t.test('a broadcast of known entries delays a repair only beside an earlier release', async (t) => {
+t.test('a broadcast of known entries delays a repair only if an earlier release is present', async (t) => {
   const isIncoming = (isOn: boolean): boolean => {
     const member = new Member(getIdentity('127.0.0.1:1', 1))
     const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { onBroadcast: () => undefined } }

@@ -20,7 +20,7 @@ function overload(sim: Simulation, reader: number, write = kinds.keys.write as (
 }
 
 for (const name of ['keys', 'entries of a map'] as const) {
-  long(`a reader that stays behind with ${name} gets offers, and broadcasts again later`, async (t) => {
+  long(`a reader that lags behind ${name} gets offers instead of broadcasts until it recovers`, async (t) => {
     const { write, watch } = kinds[name]
     const sim = await formed(t, { peers: 3 })
     const [writer, slow, fast] = sim.peers as [Telepathine, Telepathine, Telepathine]
@@ -42,7 +42,7 @@ for (const name of ['keys', 'entries of a map'] as const) {
   })
 }
 
-long("a burst of map entries does not hold up the writer's later events at a slow reader", async (t) => {
+long("a burst of map entries does not block the writer's later events to a slow reader", async (t) => {
   const sim = await formed(t, { peers: 4 })
   const [writer, slow] = sim.peers as [Telepathine, Telepathine]
   const delays: number[] = []
@@ -99,7 +99,7 @@ const jointStops = {
 }
 
 for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
-  long(`all other peers stop while a reader lags behind ${name}, and it gets the later writes`, async (t) => {
+  long(`a reader that lags behind ${name} gets the later writes when all other peers stop`, async (t) => {
     const story = { ticks: 30, ...rest }
     const { sim, writer, slow, delays } = await tickBesideMap(t, story)
     await Promise.all(sim.peers.filter((peer) => peer !== slow).map((peer) => peer.stop()))
@@ -110,13 +110,13 @@ for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
   })
 }
 
-t.test('events pass large entries of a map as soon as those have left the log', async (t) => {
+t.test('events overtake large map entries as soon as those are removed from the log', async (t) => {
   const story = { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 100e3, first: 8 }, ticks: 30 }
   const { delays } = await tickBesideMap(t, story)
   t.ok(delays.length > 25 && Math.max(...delays) < 2_500, `${delays.length} events, up to ${Math.max(...delays)} ms`)
 })
 
-seeded('after a short outage, events do not overtake the entries of a map before them', 6, async (t, seed) => {
+seeded('after a short outage, events do not overtake map entries that were written before them', 6, async (t, seed) => {
   const sim = await formed(t, { peers: 3, seed })
   const [writer, , reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
   const found: boolean[] = []
@@ -133,7 +133,7 @@ seeded('after a short outage, events do not overtake the entries of a map before
   t.ok(found.length > 140 && found.every(Boolean), `seed ${seed}: ${found.filter(Boolean).length} of ${found.length}`)
 })
 
-t.test('two distant writers of a map stop together within seven round trips', async (t) => {
+t.test('two map writers on high-latency links stop concurrently within seven round trips', async (t) => {
   const sim = await formed(t, { peers: 3, latencyMs: [100, 101] })
   const writers = sim.peers.slice(0, 2)
   for (const writer of writers) for (const i of range(100)) writer.map('m').set(`${writer.name} ${i}`, text(200))
@@ -143,7 +143,7 @@ t.test('two distant writers of a map stop together within seven round trips', as
   t.equal(sim.peers[2]!.map('m').size, 200)
 })
 
-long('a large entry of a map is mostly pulled to its end, and not fetched again with the tables', async (t) => {
+long('a large map entry is usually pulled in full rather than fetched again by table repair', async (t) => {
   const arrivals = new Arrivals(t)
   for (const i of range(6)) {
     const sim = await formed(t, { peers: 6, seed: i + 1 })
@@ -185,19 +185,19 @@ function behindMembers(lacksSince: (now: number) => number) {
   }
 }
 
-t.test('at most 64 members lag', async (t) => {
+t.test('at most 64 members are treated as laggards', async (t) => {
   const { members, laggards } = behindMembers(() => -1_000)
   for (const now of [0, 1_000]) for (const member of members) laggards.recordReceipt(member as never, now)
   t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
 })
 
-t.test('a member that catches up between its pauses does not lag', async (t) => {
+t.test('a member that catches up between stalls is not treated as a laggard', async (t) => {
   const { members, laggards } = behindMembers((now) => now - 1_500)
   for (const now of [0, 2_000, 4_000]) laggards.recordReceipt(members[0] as never, now)
   t.equal(laggards.current(4_000).size, 0)
 })
 
-long('relays leave a laggard out too, and no other peer', async (t) => {
+long('relays also skip a laggard, but no other peer', async (t) => {
   const sim = await formed(t, { peers: 24 })
   const arrivals = new Arrivals(t)
   const writer = sim.peers[0]!
@@ -214,7 +214,7 @@ long('relays leave a laggard out too, and no other peer', async (t) => {
   t.strictSame(without, [0, slow])
 })
 
-t.test('a reader that pauses again and again hears events promptly between its pauses', async (t) => {
+t.test('a reader that stalls repeatedly receives events promptly between stalls', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
   const delays: number[] = []
@@ -229,7 +229,7 @@ t.test('a reader that pauses again and again hears events promptly between its p
   }
 })
 
-long('a distant reader gets broadcasts again after a pause', async (t) => {
+long('a high-latency reader receives broadcasts again after a stall', async (t) => {
   const sim = await formed(t, { peers: 3, latencyMs: [400, 410], options: { preset: 'wan' } })
   await sim.run(10_000)
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
@@ -267,7 +267,7 @@ function heedDrain(sim: Simulation, count: number) {
 }
 
 for (const readers of [1, 3]) {
-  long(`drain holds a writer back for ${readers} slow readers, so that they miss nothing`, async (t) => {
+  long(`a writer that waits for drain slows down for ${readers} slow readers, which miss nothing`, async (t) => {
     const sim = await formed(t, { peers: readers + 1 })
     throttle(sim, range(readers + 1).slice(1), 500_000)
     const { tallies } = heedDrain(sim, 1_200)
@@ -276,7 +276,7 @@ for (const readers of [1, 3]) {
   })
 }
 
-long('broadcasts do not keep a pull waiting while its receiver cannot use them', async (t) => {
+long('broadcasts that a receiver cannot apply yet do not starve its pull', async (t) => {
   for (const i of range(4)) {
     const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [10, 12] })
     const [writer, reader] = sim.peers as [Telepathine, Telepathine]
@@ -295,7 +295,7 @@ long('broadcasts do not keep a pull waiting while its receiver cannot use them',
   }
 })
 
-long('a stop hands over a burst of map entries that takes most of its time', async (t) => {
+long('a shutdown hands off a burst of map entries that takes most of the timeout to send', async (t) => {
   for (const i of range(4)) {
     const sim = new Simulation({ peers: 2, seed: i + 1, latencyMs: [10, 12] })
     const [writer, reader] = sim.peers as [Telepathine, Telepathine]
@@ -308,7 +308,7 @@ long('a stop hands over a burst of map entries that takes most of its time', asy
   }
 })
 
-long('a reader does not pull from a writer what its broadcasts are bringing in order', async (t) => {
+long('a reader does not pull entries that are already arriving in order by broadcast', async (t) => {
   const arrivals = new Arrivals(t)
   for (const i of range(4)) {
     const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [40, 50] })
@@ -319,7 +319,7 @@ long('a reader does not pull from a writer what its broadcasts are bringing in o
   t.ok(arrivals.bytes({ kind: 'part' }) < 0.05 * 4 * 55 * 20_000, `${arrivals.bytes({ kind: 'part' })} bytes`)
 })
 
-t.test('a writer that stops sends the rest of its log without windows', async (t) => {
+t.test('a stopping writer sends the rest of its log without waiting for pull windows', async (t) => {
   const sim = await formed(t, { peers: 2, latencyMs: [40, 50] })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
   sim.partition([1])
@@ -337,7 +337,7 @@ t.test('a writer that stops sends the rest of its log without windows', async (t
   t.ok(arrivals.bytes({ kind: 'pull' }) < 100, `${arrivals.bytes({ kind: 'pull' })} bytes of pulls`)
 })
 
-long('small writes do not pile up in the connection to a slow reader that datagrams do not reach', async (t) => {
+long('small writes do not pile up on the connection to a slow reader when datagrams are blocked', async (t) => {
   const sim = await formed(t, { peers: 2 })
   const writer = sim.peers[0]!
   sim.network.set({ datagrams: false })
@@ -351,7 +351,7 @@ long('small writes do not pile up in the connection to a slow reader that datagr
   t.ok(arrivals.bytes({ kind: 'news' }) < 700_000, `${arrivals.bytes({ kind: 'news' })} bytes`)
 })
 
-long('when the only reader that keeps up is gone, a laggard holds the writer back', async (t) => {
+long('a laggard applies backpressure to the writer once the only fast reader is gone', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const load = overload(sim, 1)
   await sim.run(12_000)
@@ -363,7 +363,7 @@ long('when the only reader that keeps up is gone, a laggard holds the writer bac
   t.ok(progress.said < 600, `${progress.said} events`)
 })
 
-t.test('a stop hands its last write to a reader that lags', async (t) => {
+t.test('a shutdown hands off the last write to a lagging reader', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const [writer, slow] = sim.peers as [Telepathine, Telepathine]
   const load = overload(sim, 1)
@@ -376,7 +376,7 @@ t.test('a stop hands its last write to a reader that lags', async (t) => {
   t.ok(hasLast)
 })
 
-t.test('the writer and the reader report a lag that lasts, and its end', async (t) => {
+t.test('the writer and the reader both log a sustained lag and the recovery from it', async (t) => {
   const log = new Logged()
   const sim = await formed(t, { peers: 3, options: { logger: log } })
   const [writer, slow] = sim.peers.map(({ name }) => name)

@@ -40,13 +40,13 @@ t.test('small messages are sent as datagrams, large ones over connections', asyn
   t.equal(new Office(false).send(10), 'stream')
 })
 
-t.test('the largest datagram fills an MTU of 1,280, with a seal and the headers of IPv6 and UDP', async (t) => {
+t.test('the largest datagram fills an MTU of 1,280, including encryption and IPv6 and UDP headers', async (t) => {
   const office = new Office()
   office.outbox.send('news', office.member, [new Uint8Array(office.outbox.maxDatagramBytes)])
   t.equal(office.sent()!.bytes.length + sealOverheadBytes + 40 + 8, 1_280)
 })
 
-t.test('after three unanswered datagrams, small messages use the connection until one is answered', async (t) => {
+t.test('after three datagrams without a response, small messages use the connection until one arrives', async (t) => {
   const office = new Office()
   for (const _ of [1, 2, 3]) {
     t.equal(office.send(10), 'datagram')
@@ -58,7 +58,7 @@ t.test('after three unanswered datagrams, small messages use the connection unti
   t.equal(office.member.connection.datagramResponseAt, 5_000)
 })
 
-t.test('bytes sent over a connection count as queued until the host reports otherwise', async (t) => {
+t.test('bytes sent over a connection are treated as queued until the host reports otherwise', async (t) => {
   const office = new Office()
   office.outbox.stream('repair', nameOf(1), [new Uint8Array(thresholds.highWaterMarkBytes - 21), new Uint8Array(20)])
   office.outbox.datagram('repair', nameOf(1), [new Uint8Array(100)])
@@ -68,14 +68,14 @@ t.test('bytes sent over a connection count as queued until the host reports othe
   t.ok(office.member.connection.isCongested)
 })
 
-t.test('a message names its sender', async (t) => {
+t.test('a message header identifies its sender', async (t) => {
   const { home, outbox } = new Office()
   home.memberList.self.beat = 7
   const reader = openMessage(outbox.startMessage(Message.digest).take(), 'stream')
   t.same(reader && readHeader(reader, outbox.tag), { kind: Message.digest, name: nameOf(0), incarnation: 1, beat: 7 })
 })
 
-t.test('a datagram opens unchanged, and not with any one byte changed', async () => {
+t.test('a datagram decodes unchanged, and is rejected if any byte is modified', async () => {
   const { home, outbox } = new Office()
   const body = fc.uint8Array({ minLength: 1, maxLength: 200 })
   holds(
@@ -90,6 +90,6 @@ t.test('a datagram opens unchanged, and not with any one byte changed', async ()
   )
 })
 
-t.test('a datagram too short for a checksum does not open', async (t) => {
+t.test('a datagram that is too short to contain a checksum is rejected', async (t) => {
   for (const length of [0, 1, 3]) t.equal(openMessage(new Uint8Array(length), 'datagram'), undefined)
 })

@@ -2,7 +2,7 @@ import t from 'tap'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail } from '../fixtures/failures.js'
 
-t.test('without datagrams, a key reaches the arc of a relay that has just crashed', async (t) => {
+t.test('without UDP, a key still reaches the arc of a relay that has just crashed', async (t) => {
   const cluster = Cluster.formed(30, { udp: false })
   const origin = cluster.peers[1]!
   for (const victim of cluster.peers.slice(20)) victim.crash()
@@ -14,7 +14,7 @@ t.test('without datagrams, a key reaches the arc of a relay that has just crashe
   )
 })
 
-t.test('without datagrams, all notice within 20 ms that half of the peers have crashed', async (t) => {
+t.test('without UDP, all survivors detect within 20 ms that half of the peers have crashed', async (t) => {
   const cluster = Cluster.formed(30, { udp: false })
   t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 20)
 })

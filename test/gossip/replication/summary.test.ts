@@ -53,7 +53,7 @@ t.test('different states have different 48-bit summaries', async () => {
   )
 })
 
-t.test('another incarnation has another summary', async (t) => {
+t.test('a different incarnation produces a different summary', async (t) => {
   const numbers = [1, 2].map((incarnation) => {
     const summary = new Summary()
     move(summary, stranger(nameOf(1), incarnation), 5)
@@ -75,7 +75,7 @@ t.test('the summary includes whether a member is alive', async (t) => {
   t.not(summary.value(all), alive)
 })
 
-t.test('an excluded member leaves no trace, and can be included again', async (t) => {
+t.test('an excluded member does not affect the summary, and can be included again', async (t) => {
   const summary = new Summary()
   const [a, b] = trio() as [Member, Member]
   move(summary, a, 3)
@@ -92,7 +92,7 @@ t.test('an excluded member leaves no trace, and can be included again', async (t
   t.equal(summary.value(all), both)
 })
 
-t.test('the summary of nothing is zero', async (t) => {
+t.test('the summary is zero when there are no members', async (t) => {
   t.equal(new Summary().value(all), 0)
   t.not(numberOf([0, 0, 0]), 0, 'a member with version 0 counts')
 })

@@ -175,7 +175,7 @@ for (const [what, attack] of Object.entries(attacks)) {
   })
 }
 
-t.test('a newcomer treats a relayed report that a peer left or died as unproven', async (t) => {
+t.test('a joining peer treats a relayed report that a peer left or died as unproven', async (t) => {
   for (const how of ['left', 'dead'] as const) {
     const scene = new Scene(true)
     LivenessState.raiseBeat(scene.loot, 2 ** 40)
@@ -197,7 +197,7 @@ t.test('a peer without a trusted certificate is not added', async (t) => {
   t.equal(scene.newcomer.owner, undefined)
 })
 
-t.test('a relay cannot shorten the lifetime of a key that the receiver holds, nor extend any lifetime', async (t) => {
+t.test('a relay cannot shorten the TTL of a key that the receiver already has, or extend any TTL', async (t) => {
   const scene = new Scene(true)
   scene.honest.take(scene.passOn(0, now + 100_000), now, nameOfHostile)
   scene.newcomer.take(scene.passOn(0, now + 100_000), now, nameOfHostile)
@@ -208,7 +208,7 @@ t.test('a relay cannot shorten the lifetime of a key that the receiver holds, no
   t.equal(late.space?.get('mood', now)?.deadline, now + 100_000, "no longer than the owner's lifetime")
 })
 
-t.test('an expired key is relayed as its owner signed it, until it is collected', async (t) => {
+t.test('an expired key is relayed as its owner signed it until it is garbage-collected', async (t) => {
   const { owner, honest, newcomer } = new Scene(true)
   const later = now + 200_000
   for (const holder of [owner, honest]) holder.home.expire(later)
@@ -222,7 +222,7 @@ t.test('an expired key is relayed as its owner signed it, until it is collected'
   t.equal(honest.space?.sizeOf('mood'), 0)
 })
 
-t.test('a peer that missed a collected tombstone resyncs only with the owner', async (t) => {
+t.test('a peer that missed a garbage-collected tombstone resyncs only with the owner', async (t) => {
   const { owner, hostile, honest } = new Scene(true)
   owner.write(Kind.tombstone, 'colour', '', now + graceMs, now)
   hostile.take(owner.delta(5, 10_000, true, now) as Uint8Array, now)
@@ -240,7 +240,7 @@ t.test('a peer that missed a collected tombstone resyncs only with the owner', a
   t.strictSame([...honest.visible(later).keys()], ['shape', 'mood'])
 })
 
-t.test('a report of a higher own incarnation counts only if it is signed', async (t) => {
+t.test('a peer accepts a report of its own higher incarnation only if it is signed', async (t) => {
   for (const signed of [true, false]) {
     const scene = new Scene(signed)
     const bytes = scene.forge(() => {}, 9, 'own')
@@ -254,7 +254,7 @@ t.test('a report of a higher own incarnation counts only if it is signed', async
   t.equal(scene.owner.sections.higherIncarnation, 9)
 })
 
-long('entries in any batches and pieces survive any number of relays', async () => {
+long('signed entries pass through a chain of relays, however they are batched or split', async () => {
   const write = fc.record({ key: fc.nat(30), what: fc.constantFrom('set', 'delete', 'say', 'timed', 'many') })
   holds(
     fc.property(fc.array(write, { maxLength: 60 }), fc.infiniteStream(fc.nat(9)), (writes, dice) => {
@@ -307,7 +307,7 @@ function repaired(
   return { ...(picture(holder) as object), beat: 0, position: holder.position.max }
 }
 
-long('damage to any bit does not change the final state', async () => {
+long('flipping any single bit of a delta does not change the final state', async () => {
   const { owner } = new Scene(true)
   const bytes = owner.delta(0, 10_000, true, now) as Uint8Array
   const right = repaired(owner, bytes)
@@ -320,7 +320,7 @@ long('damage to any bit does not change the final state', async () => {
   }
 })
 
-t.test('a relay cannot change the kind or lifetime of an entry', async (t) => {
+t.test('a relay cannot change the kind or TTL of an entry', async (t) => {
   // Each case has an offset from the end of the stored value, and the bits to flip there: they turn suspect into dead,
   // or a minute into a year.
   for (const [what, back, change] of [
@@ -341,7 +341,7 @@ t.test('a relay cannot change the kind or lifetime of an entry', async (t) => {
   }
 })
 
-t.test('a signature is worthless for another incarnation, name or cluster', async (t) => {
+t.test('a signature is not valid for another incarnation, name or cluster', async (t) => {
   /** Behaves as if all peers ran on one host and shared one certificate. */
   class Shared extends VirtualSignatureProvider {
     override trust(certificate: Uint8Array, _name: string): ReturnType<VirtualSignatureProvider['trust']> {
@@ -364,7 +364,7 @@ t.test('a signature is worthless for another incarnation, name or cluster', asyn
   }
 })
 
-t.test('a relay cannot claim collected tombstones beyond the signed head', async (t) => {
+t.test('a relay cannot claim a GC version beyond the last version that the owner signed', async (t) => {
   const scene = new Scene(true)
   scene.loot.log.gcVersion = 2 ** 40
   t.throws(() => scene.newcomer.take(scene.passOn(0), now, nameOfHostile), { message: /beyond what its owner signed/ })
@@ -372,7 +372,7 @@ t.test('a relay cannot claim collected tombstones beyond the signed head', async
   t.strictSame(scene.newcomer.visible(now), scene.owner.visible(now))
 })
 
-t.test("a key that expired earlier by its owner's clock expires here by the local clock", async (t) => {
+t.test('a replica expires a key by its local clock, even if the key has already expired on the owner', async (t) => {
   const { owner, honest } = new Scene(true)
   owner.write(Kind.tombstone, 'colour', '', now + graceMs, now)
   owner.home.expire(now + graceMs + 16)

@@ -34,7 +34,7 @@ function written(count: number, picked: readonly number[]): { bytes: Uint8Array;
   return { bytes: writer.take(), tree }
 }
 
-t.test('the paths of any leaves lead to the root, and can be restored completely', async () => {
+t.test('the audit paths of any set of leaves lead to the root and can be fully reconstructed', async () => {
   holds(
     fc.property(some, ({ count, picked }) => {
       const { bytes, tree } = written(count, picked)
@@ -55,7 +55,7 @@ t.test('the paths of any leaves lead to the root, and can be restored completely
   )
 })
 
-t.test('a changed leaf or sibling leads to another root', async () => {
+t.test('a modified leaf or sibling produces a different root', async () => {
   holds(
     fc.property(some, fc.nat(), fc.nat(), ({ count, picked }, which, where) => {
       const { bytes, tree } = written(count, picked)
@@ -79,7 +79,7 @@ t.test('a changed leaf or sibling leads to another root', async () => {
   )
 })
 
-t.test('inner nodes are hashed with a prefix of their own, so that none can pass for a leaf', async (t) => {
+t.test('inner nodes are hashed with a separate prefix, so they cannot be mistaken for leaves', async (t) => {
   const leaves = [leafOf(0), leafOf(1)] as const
   const { root } = new MerkleTree(leaves, provider)
   t.same(root, provider.hash(Buffer.concat([Uint8Array.of(1), ...leaves]), new Uint8Array(0)))

@@ -5,7 +5,7 @@ import { Column, FloatColumn } from '../../../lib/gossip/state/columns.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 
-t.test('a column keeps every cell that is set, wherever its memory ended', async (t) => {
+t.test('a column retains every cell that is set, regardless of its initial capacity', async (t) => {
   tune(t, true, { pageBits: 4 })
   for (const column of [new Column(0), new Column(8), new Column(40), new FloatColumn(0), new FloatColumn(40)]) {
     const indexes = [...Array.from({ length: 200 }, (_, i) => i), 5_000]
@@ -18,7 +18,7 @@ t.test('a column keeps every cell that is set, wherever its memory ended', async
   }
 })
 
-t.test('a column finds a value in each range, across pages and beyond its memory', async (t) => {
+t.test('indexOf finds a value in any range, across pages and beyond the allocated capacity', async (t) => {
   tune(t, true, { pageBits: 4 })
   const column = new Column(0)
   const cells = [0, 15, 16, 34, 70]
@@ -29,7 +29,7 @@ t.test('a column finds a value in each range, across pages and beyond its memory
   t.strictSame(ranges.filter(isWrong), [])
 })
 
-t.test('a column refuses the index of a row that was not found', async (t) => {
+t.test('set throws for an index of -1 or NaN, as returned by a failed row lookup', async (t) => {
   for (const index of [-1, NaN]) {
     for (const Type of [Column, FloatColumn]) t.throws(() => new Type(8).set(index, 1), /broken invariant/)
   }
@@ -47,7 +47,7 @@ t.test('a column keeps its type and grows again after it has freed memory', asyn
   t.strictSame(cells(), [0.5, 0, 2.5, 0, 0])
 })
 
-t.test('a column is an array without an end, across the borders of its pages', async (t) => {
+t.test('a column behaves like an unbounded array across page boundaries', async (t) => {
   tune(t, true, { pageBits: 2 })
   const step = fc.tuple(fc.constantFrom('set', 'set', 'add', 'truncate'), fc.nat(19), fc.integer({ min: 1, max: 9 }))
   holds(
@@ -66,7 +66,7 @@ t.test('a column is an array without an end, across the borders of its pages', a
   )
 })
 
-t.test('a large column never asks for more than a page of memory at once', async (t) => {
+t.test('a large column never allocates more than one page at a time', async (t) => {
   const lengths: number[] = []
   class Watched extends Column {
     protected override newPage(length: number): Uint32Array {

@@ -10,7 +10,7 @@ import { formed } from '../fixtures/narrow.js'
 const hourMs = 3_600_000
 const heardBy = (peer: Peer): string[] => peer.reported('event').map(({ value }) => textOf(value))
 
-t.test('an event that outlasts a partition beyond forgetAfterMs is heard once', async (t) => {
+t.test('an event that outlives a partition longer than forgetAfterMs is delivered only once', async (t) => {
   const cluster = Cluster.formed(2, { forgetAfterMs: 10_000 })
   const [a, b] = cluster.peers as [Peer, Peer]
   a.say('event', 'before', hourMs)
@@ -27,7 +27,7 @@ t.test('an event that outlasts a partition beyond forgetAfterMs is heard once', 
   t.strictSame(b.reported('missed'), [])
 })
 
-t.test('a receiver that stops and starts hears only the events that are new to it', async (t) => {
+t.test('a receiver that stops and restarts gets only the events that it has not seen', async (t) => {
   const cluster = Cluster.formed(2)
   const [a, b] = cluster.peers as [Peer, Peer]
   a.say('event', 'before')
@@ -40,7 +40,7 @@ t.test('a receiver that stops and starts hears only the events that are new to i
   t.strictSame(heardBy(b), ['before', 'meanwhile'])
 })
 
-t.test('the events of a sender whose clock went back are heard once, whoever remembers its last run', async (t) => {
+t.test('events from a sender whose clock went back arrive once, whether or not its last run is known', async (t) => {
   const cluster = new Cluster()
   const remembers = cluster.add().start(1)
   const former = cluster.add().start(1_000_000, [remembers])
@@ -69,7 +69,7 @@ t.test('the events of a sender whose clock went back are heard once, whoever rem
   )
 })
 
-t.test('senders whose events have ended are forgotten first', async (t) => {
+t.test('senders whose events have expired are evicted first', async (t) => {
   const heard = new DeliveredEvents(20_000)
   heard.remember(getIdentity(nameOf(0), 1).id, 7, hourMs, 0)
   for (let i = 1; i <= 20_000; i++) heard.remember(getIdentity(nameOf(i), 1).id, 3, i, i)
@@ -116,7 +116,7 @@ const outages: Record<string, (sim: Simulation, send: (sender: Telepathine) => P
 }
 
 for (const [name, outage] of Object.entries(outages)) {
-  t.test(`a member counts the expired events of ${name}`, async (t) => {
+  t.test(`a member reports as missed the expired events of ${name}`, async (t) => {
     const sim = await formed(t, { peers: 3, options: { forgetAfterMS: 30_000 } })
     let missed = 0
     sim.peers[1]!.on('events:missed', (_, count) => (missed += count))
@@ -133,7 +133,7 @@ for (const [name, outage] of Object.entries(outages)) {
   })
 }
 
-t.test('events that expired before a peer started are not counted, even if it meets their sender late', async (t) => {
+t.test('events that expired before a peer started are not reported as missed, even after a late join', async (t) => {
   const sim = await formed(t, { peers: 2 })
   sim.peers[0]!.say('old', 1, 1_000)
   await sim.run(2_000)

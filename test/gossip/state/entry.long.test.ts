@@ -66,5 +66,7 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
 }
 
 for (const release of besideReleases) {
-  t.test(`events for present peers reach them beside peers of ${release.version}`, (t) => sayToPresentPeers(t, release))
+  t.test(`events with newcomers: false reach all existing members alongside peers on ${release.version}`, (t) =>
+    sayToPresentPeers(t, release),
+  )
 }

@@ -18,7 +18,7 @@ function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
   return cluster.add().start(cluster.now, seeds)
 }
 
-long('an event for present peers reaches them, and no newcomer', async (t) => {
+long('a members-only event reaches existing members, but not peers that join later', async (t) => {
   for (const size of [2, 60]) {
     const cluster = Cluster.formed(size)
     const [a, b] = cluster.peers as [Peer, Peer]
@@ -38,7 +38,7 @@ long('an event for present peers reaches them, and no newcomer', async (t) => {
   }
 })
 
-t.test('a stalled peer hears what was said meanwhile, even when it was taken for dead', async (t) => {
+t.test('a stalled peer receives events sent during the stall, even if it was declared dead', async (t) => {
   const cluster = Cluster.formed(5)
   const [a, b] = cluster.peers as [Peer, Peer]
   b.stalledUntil = cluster.now + 12_000
@@ -49,7 +49,7 @@ t.test('a stalled peer hears what was said meanwhile, even when it was taken for
   t.strictSame(heard(b), ['news'])
 })
 
-t.test('a restarted peer is a newcomer', async (t) => {
+t.test('a restarted peer does not receive members-only events from before its restart', async (t) => {
   const cluster = Cluster.formed(3)
   const [a, b] = cluster.peers as [Peer, Peer]
   sayToPresent(a, 'before')
@@ -62,7 +62,7 @@ t.test('a restarted peer is a newcomer', async (t) => {
   t.strictSame(heard(again), ['after'])
 })
 
-t.test('the peers in a cluster hear what a newcomer says at once, also a single one', async (t) => {
+t.test('existing members receive an event that a joining peer sends immediately, even with one member', async (t) => {
   for (const size of [1, 5]) {
     const cluster = Cluster.formed(size)
     const [a] = cluster.peers as [Peer]
@@ -73,7 +73,7 @@ t.test('the peers in a cluster hear what a newcomer says at once, also a single 
   }
 })
 
-t.test('peers that joined at the same time hear each other, also before they have met', async (t) => {
+t.test("peers that join concurrently receive each other's events, even before they have met", async (t) => {
   for (let seed = 1; seed <= 20; seed++) {
     const cluster = new Cluster({}, seed)
     const first = cluster.add().start(cluster.now)
@@ -90,7 +90,7 @@ t.test('peers that joined at the same time hear each other, also before they hav
   }
 })
 
-t.test('the order of two starts decides which peer is the newcomer, whatever their clocks show', async (t) => {
+t.test('start order, not clock time, determines which peers receive a members-only event', async (t) => {
   for (const skewMs of [-3_600_000, 3_600_000]) {
     const cluster = Cluster.formed(3)
     const [seed] = cluster.peers as [Peer]
@@ -107,7 +107,7 @@ t.test('the order of two starts decides which peer is the newcomer, whatever the
   }
 })
 
-t.test('a peer whose seeds were down is a newcomer when it finds the cluster', async (t) => {
+t.test('a peer that reaches its seeds late does not receive earlier members-only events', async (t) => {
   const cluster = Cluster.formed(5)
   const [a, b] = cluster.peers as [Peer, Peer]
   const late = cluster.add()
@@ -125,7 +125,7 @@ t.test('a peer whose seeds were down is a newcomer when it finds the cluster', a
   t.equal(late.reported('joined').length, 1)
 })
 
-t.test('a peer hears what was said while it was cut off, also when it has to resync', async (t) => {
+t.test('a peer receives events sent while it was partitioned, even if it has to resync', async (t) => {
   const cluster = new Cluster({ tombstoneGraceMs: 2_000 })
   const a = cluster.add().start(cluster.now)
   for (let i = 0; i < 10; i++) a.set(`key ${i}`, 'value')
@@ -143,7 +143,7 @@ t.test('a peer hears what was said while it was cut off, also when it has to res
   t.equal(b.keys(a).filter((key) => key.startsWith('key')).length, 5)
 })
 
-t.test('a peer that was found by an older one is the newcomer', async (t) => {
+t.test('a peer that is discovered by an older peer does not receive its earlier members-only events', async (t) => {
   const cluster = new Cluster()
   const [older, younger] = [cluster.add(), cluster.add()]
   older.start(cluster.now, [younger])
@@ -156,7 +156,7 @@ t.test('a peer that was found by an older one is the newcomer', async (t) => {
   t.strictSame(heard(younger), ['together'])
 })
 
-t.test('the sides of a split hear each other, also when they were forgotten', async (t) => {
+t.test('events cross a healed partition, even if the two sides had forgotten each other', async (t) => {
   for (const forgetAfterMs of [60_000, 10_000]) {
     const cluster = new Cluster({ forgetAfterMs })
     const [a, b] = [cluster.add(), cluster.add()]
@@ -174,7 +174,7 @@ t.test('the sides of a split hear each other, also when they were forgotten', as
   }
 })
 
-t.test('the mark survives relays of the first release, and its peers hear everything', async (t) => {
+t.test('the members-only flag survives a first-release relay, whose own events reach every peer', async (t) => {
   const cluster = new Cluster()
   const first = cluster.add({ capabilities: undefined })
   first.start(cluster.now)
@@ -190,7 +190,7 @@ t.test('the mark survives relays of the first release, and its peers hear everyt
   t.strictSame(heard(late).toSorted(), ['all', 'unmarked'])
 })
 
-t.test('signed logs keep the mark', async (t) => {
+t.test('signed logs preserve the members-only flag', async (t) => {
   const cluster = new Cluster({ identified: true, udp: false })
   const add = (i: number): Peer => cluster.add({}, nameOf(i), new VirtualSignatureProvider(nameOf(i)))
   const [a, b, late] = [add(1), add(2), add(3)]

@@ -104,7 +104,7 @@ long('events are read in order with their values after others were dropped, expi
   )
 })
 
-t.test('a few events do not keep the memory of a large message', async (t) => {
+t.test("a few events do not keep a large message's buffer in memory", async (t) => {
   const log = new EventLog()
   const message = new Uint8Array(60_000).fill(1)
   const append = (version: number): void => {
@@ -126,7 +126,7 @@ t.test('a few events do not keep the memory of a large message', async (t) => {
   t.equal(viewValue(whole.after(0)() as Entry).buffer, message.buffer, 'many events are not copied')
 })
 
-t.test('events that outlive their neighbours do not keep the memory of these', async (t) => {
+t.test('long-lived events do not retain the memory of their expired neighbors', async (t) => {
   const log = new EventLog()
   const value = new Uint8Array(1_000)
   for (let i = 0; i < 1_000; i++) {
@@ -138,7 +138,7 @@ t.test('events that outlive their neighbours do not keep the memory of these', a
   t.ok(held <= 10_000 + (64 << 10), `${held} bytes are held for 10 values of 1,000`)
 })
 
-t.test('the memory of the events stays close to what they count, whatever else their messages held', async (t) => {
+t.test('retained memory stays close to the accounted size, whatever else the messages contained', async (t) => {
   for (const share of [0.1, 0.26, 0.5, 0.8]) {
     const log = new EventLog()
     for (let version = 1; version <= 50; version++) {

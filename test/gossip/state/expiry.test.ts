@@ -78,7 +78,7 @@ t.test('a bucket is dropped with its last timer', async (t) => {
   t.equal(expiry.nextDue, 16_000)
 })
 
-t.test('remaining entries expire in time after thousands were replaced', async (t) => {
+t.test('remaining timers expire on time after thousands were canceled', async (t) => {
   const expiry = new Expiry()
   const kept: Timer[] = []
   for (let i = 0; i < 10_000; i++) {

@@ -15,7 +15,7 @@ import { long } from '../../fixtures/long.js'
 const indexOf = (seed: number, truncateRows = (): unknown => 0): KeyIndex =>
   new KeyIndex(seed, { moveRow: () => {}, truncateRows }, new Slices())
 
-t.test('any string is a key of its own', async (t) => {
+t.test('any string can be a key, and distinct strings get distinct rows', async (t) => {
   const keys = [
     '',
     '\0',
@@ -51,21 +51,21 @@ t.test('a key above the limit is not found, and cannot be added', async (t) => {
   t.equal(index.size, 0)
 })
 
-t.test('keys with equal hashes stay apart', async (t) => {
+t.test('keys with colliding hashes remain distinct', async (t) => {
   const index = indexOf(0)
   // Hashes have 30 bits, so about 18 pairs of these collide.
   for (let i = 0; i < 200_000; i++) index.add(`key:${i}`)
   t.equal(index.size, 200_000)
 })
 
-t.test('a deleted key that is longer than all others together frees its memory', async (t) => {
+t.test('deleting a key that is longer than all the others combined frees its memory', async (t) => {
   const index = indexOf(7)
   for (let i = 0; i < 100; i++) index.add(String(i))
   index.delete(index.add('x'.repeat(10_000)))
   t.equal(index.rowCount, 100)
 })
 
-t.test('a key is the same from its bytes and from its string, in any script', async (t) => {
+t.test('adding a key as bytes or as a string yields the same row, including for non-ASCII keys', async (t) => {
   const index = indexOf(7)
   const addBytes = (key: string): number => index.addBytes(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
   for (const key of ['a', 'a键b']) index.add(key)
@@ -85,7 +85,7 @@ t.test('a key is the same from its bytes and from its string, in any script', as
   )
 })
 
-t.test('keys that cross the borders of pages stay whole, also when they move', async (t) => {
+t.test('keys that span page boundaries stay intact, even when they are moved', async (t) => {
   tune(t, true, { pageBits: 3, minDeletedBytes: 0 })
   const text = fc.string({ unit: fc.constantFrom('a', 'b', 'é', '😀'), maxLength: 40, size: 'max' })
   holds(
@@ -112,7 +112,7 @@ t.test('keys that cross the borders of pages stay whole, also when they move', a
   )
 })
 
-t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {
+t.test('iteration behaves like that of a Set while rows are deleted, added and renumbered', async (t) => {
   const visit = (keys: Iterable<string>, add: (key: string) => unknown, remove: (key: string) => unknown): string[] => {
     for (let i = 0; i < 1_000; i++) add(String(i))
     return Array.from(keys, (key) => {
@@ -142,7 +142,7 @@ t.test('an iteration continues like that of a Set while rows are deleted, added 
   t.equal(compactions, 2)
 })
 
-t.test('an iteration without later keys finds its place and its end after compactions', async (t) => {
+t.test('iteration with withLater: false visits exactly the original keys despite compactions', async (t) => {
   const index = indexOf(1)
   const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
   for (const key of keys) index.add(key)
@@ -157,7 +157,7 @@ t.test('an iteration without later keys finds its place and its end after compac
   t.strictSame(seen, keys)
 })
 
-long('between the slices of a compaction, keys, columns and iterations are those of a Set', async (t) => {
+long('keys, columns and iterators match a Set between the slices of a compaction', async (t) => {
   tune(t, true, { sliceSteps: 2, minDeletedBytes: 0, pageBits: 3 })
   const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
   let gaps = 0
@@ -197,7 +197,7 @@ long('between the slices of a compaction, keys, columns and iterations are those
   t.ok(gaps > 50, `${gaps} unfinished compactions`)
 })
 
-t.test('deleted rows stay bounded in a turn that never ends', async (t) => {
+t.test('the number of deleted rows stays bounded even if the caller never yields to the event loop', async (t) => {
   tune(t, true, { sliceSteps: 2 })
   const index = indexOf(7)
   for (let i = 0; i < 5_000; i++) {
@@ -207,7 +207,7 @@ t.test('deleted rows stay bounded in a turn that never ends', async (t) => {
   t.ok(index.rowCount <= 17 * 20, `${index.rowCount} rows`)
 })
 
-t.test('no change and no step reads many rows, while an index grows and shrinks', async (t) => {
+t.test('no single change or slice reads many rows while an index grows and shrinks', async (t) => {
   tune(t, false, { sliceSteps: 1 })
   const { at } = Column.prototype
   t.teardown(() => (Column.prototype.at = at))

@@ -86,7 +86,7 @@ class Held {
 
 const kinds = (reported: readonly Told[]): string[] => reported.map((one) => one.kind)
 
-t.test('each entry takes the next version, and the latest one for a key counts', async (t) => {
+t.test('each entry gets the next version, and the latest entry for a key wins', async (t) => {
   const owner = new Held()
   owner.set('a', '1')
   owner.set('b', '2')
@@ -99,7 +99,7 @@ t.test('each entry takes the next version, and the latest one for a key counts',
   t.same(owner.reported(), [], 'the owner gets no notices of its own changes')
 })
 
-t.test('keys() leaves out the metadata', async (t) => {
+t.test('keys() excludes the metadata entry', async (t) => {
   const owner = new Held()
   owner.set('', 'metadata')
   t.same(owner.space.keys(start), [])
@@ -128,7 +128,7 @@ t.test('setting a key after its deadline reports the old value as expired first'
   t.same(owner.state(), { a: '2' })
 })
 
-t.test('a second copy of an entry does not extend its lifetime', async (t) => {
+t.test('a replica that receives an entry later does not extend its TTL', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('a', '1', start + 100)
   other.follow(owner, start + 40)
@@ -228,7 +228,7 @@ t.test('deltas of any size transfer the whole log in order', async () => {
   )
 })
 
-t.test('beyond maxEventBytes the oldest events are dropped, and peers that lack them learn how many', async (t) => {
+t.test('events beyond maxEventBytes are dropped oldest first, and lagging replicas report a miss', async (t) => {
   const cost = sizeOfKeyValue('e', bytesOf('1'))
   const [owner, other, newcomer] = [new Held({ maxEventBytes: cost * 3 }), new Held(), new Held()]
   owner.say('e', '1')
@@ -242,7 +242,7 @@ t.test('beyond maxEventBytes the oldest events are dropped, and peers that lack 
   t.same(kinds(newcomer.reported()), ['event', 'event', 'event'], 'earlier events are not missed')
 })
 
-t.test('a copy applies its own maxEventBytes', async () => {
+t.test('a replica enforces its own maxEventBytes', async () => {
   holds(
     fc.property(fc.array(fc.nat(200), { maxLength: 60 }), (sizes) => {
       const [owner, other] = [new Held(), new Held({ maxEventBytes: 1_000 })]
@@ -256,7 +256,7 @@ t.test('a copy applies its own maxEventBytes', async () => {
   )
 })
 
-t.test('expired events free their bytes, and count as missed for peers that never received them', async (t) => {
+t.test('expired events free their bytes, and peers that never received them report them as missed', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('', 'metadata')
   other.follow(owner)
@@ -271,7 +271,7 @@ t.test('expired events free their bytes, and count as missed for peers that neve
   ])
 })
 
-t.test('an event that arrives with no time left counts as missed', async (t) => {
+t.test('an event that has already expired on arrival is reported as missed', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('', 'metadata')
   other.follow(owner)
@@ -284,14 +284,14 @@ t.test('an event that arrives with no time left counts as missed', async (t) => 
   ])
 })
 
-t.test('an event that expired before the first complete copy is not missed', async (t) => {
+t.test('an event that expired before the first complete copy is not reported as missed', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.say('e', '1', start + 8)
   other.follow(owner, start + 8)
   t.same(other.reported(), [])
 })
 
-t.test('a new incarnation numbers its keys from version 1, after the metadata, and drops all else', async (t) => {
+t.test('a new incarnation renumbers its keys after the metadata, and drops tombstones and events', async (t) => {
   const owner = new Held()
   owner.set('', 'old')
   owner.set('a', '1')
@@ -310,7 +310,7 @@ t.test('a new incarnation numbers its keys from version 1, after the metadata, a
   t.same(kinds(other.reported()), ['aboutPeer', 'changed', 'changed'])
 })
 
-t.test('keys can be read and written between the steps of a restart, and keep the order of their writes', async (t) => {
+t.test('keys can be read and written between the steps of a restart, and keep their write order', async (t) => {
   for (let steps = 0; steps <= 6; steps++) {
     const [owner, other] = [new Held(), new Held()]
     for (const key of 'abcd') owner.set(key, 'old')
@@ -331,7 +331,7 @@ t.test('keys can be read and written between the steps of a restart, and keep th
   }
 })
 
-t.test('a restart can begin again, and a key that has ended meanwhile expires once', async (t) => {
+t.test('a restart can be started over, and a key that has expired meanwhile is reported once', async (t) => {
   const owner = new Held()
   for (const key of 'abc') owner.set(key, 'old', key === 'a' ? start + 100 : Infinity)
   const restart = () => owner.space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, start + 200)
@@ -344,7 +344,7 @@ t.test('a restart can begin again, and a key that has ended meanwhile expires on
   t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
 })
 
-t.test('a new incarnation can keep events, with their numbers', async (t) => {
+t.test('a new incarnation can keep events along with their sequence numbers', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('a', '1')
   owner.say('e', 'x')
@@ -361,7 +361,7 @@ t.test('a new incarnation can keep events, with their numbers', async (t) => {
   )
 })
 
-t.test('a cleared key space has nothing left to expire', async (t) => {
+t.test('a cleared log has nothing left to expire', async (t) => {
   const owner = new Held()
   owner.set('a', '1', start + 100)
   owner.say('e', 'x', start + 100)
@@ -386,7 +386,7 @@ t.test('a resync', async (t) => {
     return [owner, other]
   }
 
-  t.test('is needed only by copies that may have missed a deletion', async (t) => {
+  t.test('is needed only by replicas that may have missed a deletion', async (t) => {
     const [owner, other] = behind()
     t.equal(needsResync(owner.space, other.space.maxVersion, other.space.gcVersion), true)
     t.equal(needsResync(owner.space, 4, 0), false)
@@ -452,7 +452,7 @@ t.test('a resync', async (t) => {
     t.same(other.state(), owner.state())
   })
 
-  t.test('does not take a replaced entry for a deleted one when a lagging sender completes the delta', async (t) => {
+  t.test('does not mistake a replaced entry for a deleted one when a lagging sender completes the delta', async (t) => {
     const [owner, relay, other] = [new Held(), new Held(), new Held()]
     owner.set('replaced', '1')
     owner.set('gone', '2')
@@ -478,7 +478,7 @@ t.test('a resync', async (t) => {
     t.same(other.state(), owner.state())
   })
 
-  t.test('can use the room of one more log, however often it restarts', async (t) => {
+  t.test("uses at most one additional log's worth of space, however often it restarts", async (t) => {
     const maxStateBytes = 2_000
     const [owner, other] = [new Held(), new Held({ maxStateBytes })]
     for (let i = 0; i < 300; i++) owner.set(`key ${i}`, 'x')
@@ -496,7 +496,7 @@ t.test('a resync', async (t) => {
     }
   })
 
-  t.test('applies entries that had no room before', async (t) => {
+  t.test('applies entries that previously did not fit', async (t) => {
     const [owner, relay] = [new Held(), new Held()]
     const other = new Held({ maxStateBytes: sizeOfKeyValue('old', bytesOf('1'.repeat(100))) / 2 })
     owner.set('old', '1'.repeat(100))
@@ -513,7 +513,7 @@ t.test('a resync', async (t) => {
     t.equal(other.value('no room'), '2')
   })
 
-  t.test('keeps a newer entry for a key, although entries before it had no room', async (t) => {
+  t.test('keeps a newer entry for a key, even if earlier entries did not fit', async (t) => {
     const [owner, stale, other] = [new Held(), new Held(), new Held({ maxStateBytes: 300 })]
     for (const held of [owner, stale]) held.set('first', '1')
     owner.set('no room', 'x'.repeat(1_000))
@@ -527,7 +527,7 @@ t.test('a resync', async (t) => {
     t.equal(other.value('k'), 'new')
   })
 
-  t.test('does not count its old tombstones as collected from the new log', async (t) => {
+  t.test('does not advance gcVersion when its old tombstones are garbage-collected', async (t) => {
     const [owner, other] = [new Held(), new Held()]
     owner.set('a', '1')
     owner.delete('a')
@@ -537,7 +537,7 @@ t.test('a resync', async (t) => {
     t.equal(other.space.gcVersion, 1)
   })
 
-  t.test('reports a key that expired elsewhere first', async (t) => {
+  t.test('reports a key as expired if it expired on the sender first', async (t) => {
     const [owner, other] = [new Held(), new Held()]
     owner.set('timed', '1', start + 160)
     owner.set('gone', '2')
@@ -564,7 +564,7 @@ t.test('a resync', async (t) => {
     t.same(other.reported(), [], 'reported once')
   })
 
-  t.test('does not deliver an event again', async (t) => {
+  t.test('does not deliver an event twice', async (t) => {
     const [owner, other] = [new Held(), new Held()]
     owner.set('gone', '1')
     owner.say('e', 'x')
@@ -578,7 +578,7 @@ t.test('a resync', async (t) => {
     t.equal(other.space.eventBytes, owner.space.eventBytes)
   })
 
-  t.test('applies all entries in force even if the old ones fill the key space', async (t) => {
+  t.test('applies all current entries even if the old ones fill maxStateBytes', async (t) => {
     const limits = { maxStateBytes: 3 * sizeOfKeyValue('k0', bytesOf('x')) }
     const [owner, other] = [new Held(limits), new Held(limits)]
     for (const i of [0, 1, 2]) owner.set(`k${i}`, 'x')
@@ -592,7 +592,7 @@ t.test('a resync', async (t) => {
   })
 })
 
-t.test('tombstones are held while the log is sent, up to a time limit', async (t) => {
+t.test('tombstones are retained while the log is being transferred, up to a time limit', async (t) => {
   const owner = new Held()
   const collected = (key: string, now: number): boolean => {
     owner.expire(now)
@@ -625,7 +625,7 @@ t.test('tombstones are held while the log is sent, up to a time limit', async (t
   t.notOk(collected('c', late + 15 * graceMs), 'a later transfer gets a hold again')
 })
 
-t.test('a copy drops entries beyond twice maxStateBytes', async (t) => {
+t.test('a replica drops entries beyond twice maxStateBytes', async (t) => {
   const [owner, other] = [new Held(), new Held({ maxStateBytes: 500 })]
   for (let i = 0; i < 10; i++) owner.set(`k${i}`, 'x')
   other.follow(owner)
@@ -748,7 +748,7 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
   run(missed.map((what, i) => ({ what, key: what === 'send' ? 5 : i === 6 ? 1 : 0 })))
 })
 
-t.test('the first entries of a map do not read the keys that a lone peer has set before', async (t) => {
+t.test("a lone peer's first map writes do not scan the keys that it set earlier", async (t) => {
   const world = new World()
   const peer = world.peer().start()
   await world.run(10)

@@ -65,7 +65,7 @@ class Model {
   }
 }
 
-long('a table holds the same as a Map while it grows and shrinks', async (t) => {
+long('a table has the same contents as a Map while it grows and shrinks', async (t) => {
   for (const keys of [3, 100, 600]) {
     const random = seededRandom(keys)
     const model = new Model()
@@ -86,7 +86,7 @@ long('a table holds the same as a Map while it grows and shrinks', async (t) => 
   }
 })
 
-t.test('a value that was read keeps its bytes when its key changes', async (t) => {
+t.test('a value that has been read is not affected by later writes to its key', async (t) => {
   const model = new Model()
   model.put('a', 'first', Infinity)
   const read = viewValue(model.table.get('a') as Entry)
@@ -94,7 +94,7 @@ t.test('a value that was read keeps its bytes when its key changes', async (t) =
   t.equal(textOf(read), 'first')
 })
 
-t.test('no entry of a closed table expires', async (t) => {
+t.test('entries do not expire after the table is closed', async (t) => {
   const model = new Model()
   model.put('a', '1', 100)
   model.table.close()
@@ -102,7 +102,7 @@ t.test('no entry of a closed table expires', async (t) => {
   t.equal(model.map.size, 1)
 })
 
-long('a log keeps its versions beyond the length at which its columns stop doubling', async (t) => {
+long('versions stay correct beyond the size at which the columns stop doubling', async (t) => {
   const { table } = new Model()
   const count = 340_000
   const value = bytesOf('')

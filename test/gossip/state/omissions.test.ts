@@ -36,26 +36,29 @@ function writeAround(cluster: Cluster, writer: Peer): void {
 for (const isSigned of [false, true]) {
   const signed = isSigned ? ', in signed logs' : ''
 
-  t.test(`an oversized entry hides its older value, both sides report it, and the rest goes on${signed}`, async (t) => {
-    const { cluster, writer, limited } = pair(low, isSigned)
-    writeAround(cluster, writer)
-    t.strictSame(limited.keys(writer), ['after', 'before'])
-    t.match(limited.reported('delete'), [{ key: 'grows' }])
-    t.strictSame(
-      limited.reported('event').map(({ value }) => textOf(value)),
-      ['small'],
-    )
-    t.match(limited.reported('missed'), [{ count: 1 }])
-    const reports = Object.entries(low)
-      .reverse()
-      .map(([cause, limit]) => ({ kind: 'incomplete', owner: writer.name, by: limited.name, cause, limit }))
-    t.strictSame([limited.reported('incomplete'), writer.reported('incomplete')], [reports, reports])
-    writer.set('grows', 'small again')
-    cluster.run(100)
-    t.equal(limited.get(writer, 'grows'), 'small again')
-  })
+  t.test(
+    `an oversized entry hides the old value and is reported, and other entries still arrive${signed}`,
+    async (t) => {
+      const { cluster, writer, limited } = pair(low, isSigned)
+      writeAround(cluster, writer)
+      t.strictSame(limited.keys(writer), ['after', 'before'])
+      t.match(limited.reported('delete'), [{ key: 'grows' }])
+      t.strictSame(
+        limited.reported('event').map(({ value }) => textOf(value)),
+        ['small'],
+      )
+      t.match(limited.reported('missed'), [{ count: 1 }])
+      const reports = Object.entries(low)
+        .reverse()
+        .map(([cause, limit]) => ({ kind: 'incomplete', owner: writer.name, by: limited.name, cause, limit }))
+      t.strictSame([limited.reported('incomplete'), writer.reported('incomplete')], [reports, reports])
+      writer.set('grows', 'small again')
+      cluster.run(100)
+      t.equal(limited.get(writer, 'grows'), 'small again')
+    },
+  )
 
-  t.test(`a newcomer that joins through such a peer gets the entries from another one${signed}`, async (t) => {
+  t.test(`a peer that joins through a peer with lower limits gets oversized entries elsewhere${signed}`, async (t) => {
     const { cluster, writer, limited, add } = pair(low, isSigned)
     writeAround(cluster, writer)
     const late = add({}, limited)
@@ -65,7 +68,7 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test('if the owner is gone too, a newcomer gets the rest of its log, and reports what it lacks', async (t) => {
+t.test('if the owner is gone too, a joining peer gets the rest of the log and reports the omissions', async (t) => {
   for (const isSigned of [false, true]) {
     const { cluster, writer, limited, add } = pair(low, isSigned)
     writeAround(cluster, writer)
@@ -93,24 +96,27 @@ t.test('no message exceeds the maxFrameBytes of a known peer', async (t) => {
   t.ok(cluster.messages.every(({ bytes }) => bytes.length <= 1 << 16))
 })
 
-t.test('a peer without room reports that, serves no gap, and fetches the rest when there is room', async (t) => {
-  const { cluster, writer, limited, add } = pair({ maxStateBytes: 1 << 16 })
-  writer.set('grows', 'small')
-  for (let i = 0; i < 200; i++) writer.set(`key ${i}`, 'x'.repeat(1_000))
-  writer.set('grows', large)
-  cluster.run(1_000)
-  t.ok(limited.keys(writer).length < 130)
-  t.equal(limited.get(writer, 'grows'), undefined)
-  for (const peer of [writer, limited]) t.match(peer.reported('incomplete'), [{ cause: 'maxStateBytes' }])
-  const late = add({}, limited)
-  cluster.until(() => late.gossip.view.hasJoined, 2_000)
-  t.equal(late.keys(writer).length, 201)
-  for (let i = 0; i < 170; i++) writer.delete(`key ${i}`)
-  cluster.run(3_000)
-  t.strictSame(limited.keys(writer), writer.keys(writer))
-})
+t.test(
+  'a peer at its size limit reports it, causes no gaps in others, and catches up when space frees up',
+  async (t) => {
+    const { cluster, writer, limited, add } = pair({ maxStateBytes: 1 << 16 })
+    writer.set('grows', 'small')
+    for (let i = 0; i < 200; i++) writer.set(`key ${i}`, 'x'.repeat(1_000))
+    writer.set('grows', large)
+    cluster.run(1_000)
+    t.ok(limited.keys(writer).length < 130)
+    t.equal(limited.get(writer, 'grows'), undefined)
+    for (const peer of [writer, limited]) t.match(peer.reported('incomplete'), [{ cause: 'maxStateBytes' }])
+    const late = add({}, limited)
+    cluster.until(() => late.gossip.view.hasJoined, 2_000)
+    t.equal(late.keys(writer).length, 201)
+    for (let i = 0; i < 170; i++) writer.delete(`key ${i}`)
+    cluster.run(3_000)
+    t.strictSame(limited.keys(writer), writer.keys(writer))
+  },
+)
 
-t.test('deleted keys make room at once, and their tombstones keep to a budget', async (t) => {
+t.test('deleting keys frees space immediately, and their tombstones stay within a budget', async (t) => {
   const maxStateBytes = 1 << 16
   const cluster = Cluster.formed(3, { maxStateBytes })
   const [writer, near, far] = cluster.peers as [Peer, Peer, Peer]
@@ -128,7 +134,7 @@ t.test('deleted keys make room at once, and their tombstones keep to a budget', 
   t.strictSame(near.reported('incomplete'), [])
 })
 
-t.test("the library's own entries have room when the user's have none", async (t) => {
+t.test('internal entries still fit when user entries have reached the size limit', async (t) => {
   const cluster = Cluster.formed(2, { maxStateBytes: 1 << 16 })
   const [writer, other] = cluster.peers as [Peer, Peer]
   writer.set('all', 'x'.repeat(65_300))

@@ -10,7 +10,7 @@ function rowsOf(next: () => number): number[] {
   return rows
 }
 
-t.test('a removal moves few entries, and searches and iterations are right in the middle of a sweep', async (t) => {
+t.test('a removal moves few entries, and lookups and iteration stay correct during a sweep', async (t) => {
   tune(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
   const random = seededRandom(1)
   /** The position of each row, in log order. In this test, an entry's version equals its row. */

@@ -3,7 +3,7 @@ import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { RowTimers } from '../../../lib/gossip/state/row-timers.js'
 import { tune } from '../../fixtures/checks.js'
 
-t.test('timers keep their rows across pages, while they move and memory is freed', async (t) => {
+t.test('timers track their rows across pages when rows are moved or truncated', async (t) => {
   tune(t, true, { pageBits: 2 })
   const [expiry, timers] = [new Expiry(), new RowTimers()]
   const held = (): number[][] =>

@@ -46,7 +46,7 @@ class Model {
   }
 }
 
-t.test('values survive other changes, in at most twice their memory plus one chunk', async () => {
+t.test('values stay intact through other changes, and use at most twice their size plus one chunk', async () => {
   const step = fc.record({
     put: fc.boolean(),
     size: fc.oneof(fc.nat(20), fc.nat(200), fc.nat(3_000)),
@@ -77,7 +77,7 @@ t.test('memory is freed after most values are released', async () => {
   }
 })
 
-t.test('a value larger than a chunk gets its own, and the current one stays open', async (t) => {
+t.test('a value larger than a chunk gets its own chunk, and the current chunk stays open', async (t) => {
   const model = new Model()
   const { chunk } = model.put(10)
   const large = model.put(maxChunkBytes + 1)
@@ -96,7 +96,7 @@ t.test('an empty value takes no memory', async (t) => {
   model.heap.release(entry.version)
 })
 
-t.test('a second release has no effect', async (t) => {
+t.test('releasing a value twice has no effect', async (t) => {
   const model = new Model()
   const [kept, gone] = [model.put(40), model.put(40)]
   model.heap.release(gone.version)

@@ -11,7 +11,7 @@ function fingerprintsOf(pairs: readonly (readonly number[])[]): Fingerprints {
   return held
 }
 
-t.test('holds the listed pairs and no others, also of keys with one hash', async (t) => {
+t.test('contains exactly the listed pairs, even if keys share a hash', async (t) => {
   for (const count of [0, 1, 2, 5, 1_000]) {
     const pairs = Array.from({ length: count }, (_, i) => [-(i >> 1), i + 1] as const)
     const held = fingerprintsOf(pairs)
@@ -20,6 +20,6 @@ t.test('holds the listed pairs and no others, also of keys with one hash', async
   }
 })
 
-t.test('a list that ends within a pair is malformed', async (t) => {
+t.test('a list that ends in the middle of a pair is rejected as malformed', async (t) => {
   t.throws(() => fingerprintsOf([[1, 2], [3]]), Malformed)
 })

@@ -51,7 +51,7 @@ function join(cluster: Cluster, joiner: Peer, seed: Peer): number {
   return cluster.until(() => joiner.gossip.view.hasJoined, 5_000)
 }
 
-t.test('exactly one of the peers with the option inherits the ID, despite packet loss', async (t) => {
+t.test('exactly one of the peers with counterHandoff inherits the ID, despite packet loss', async (t) => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = new Cluster({}, seed)
     for (let i = 0; i < 6; i++) cluster.add({ counterHandoff: i >= 3 }).start(1, cluster.peers.slice(0, 1))
@@ -64,7 +64,7 @@ t.test('exactly one of the peers with the option inherits the ID, despite packet
   }
 })
 
-t.test('a peer that finds no heir continues its ID after a restart', async (t) => {
+t.test('a peer that finds no heir reuses its ID after a restart', async (t) => {
   const cluster = Cluster.formed(1)
   const peer = cluster.add(withOption)
   join(cluster, peer, cluster.peers[0]!)
@@ -157,7 +157,7 @@ t.test("a requested ID isn't used until its holder's tables have arrived", async
   t.strictSame(holders(cluster, id), [])
 })
 
-t.test("a repair that a holder's successor serves doesn't release the requested ID", async (t) => {
+t.test("a requested ID isn't used if the repair is served by the holder's next incarnation", async (t) => {
   const { cluster, holder, id } = withSpare()
   const joiner = cluster.add()
   let successor: Peer | undefined

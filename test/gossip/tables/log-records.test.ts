@@ -10,7 +10,7 @@ import { long } from '../../fixtures/long.js'
 
 for (const secured of [false, true]) {
   const network = secured ? 'with tls' : 'without tls'
-  t.test(`an entry keeps its writer through repairs, ${network}`, async (t) => {
+  t.test(`a map entry keeps its original writer through repairs, ${network}`, async (t) => {
     const world = new World(1)
     world.wallOffset = Date.now()
     const start = (...seeds: string[]): Telepathine => {
@@ -43,7 +43,7 @@ for (const secured of [false, true]) {
   })
 }
 
-long('a newcomer merges the same entries with and without a listener', async (t) => {
+long('a joining peer merges the same entries with and without a change listener', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const count = 6_000
@@ -78,7 +78,7 @@ long('a newcomer merges the same entries with and without a listener', async (t)
   await world.stop()
 })
 
-t.test('a newcomer keeps maps with similar names apart, in any script', async (t) => {
+t.test('a joining peer distinguishes maps with similar names, including non-ASCII ones', async (t) => {
   const world = new World(1)
   const [a] = (await world.cluster(1)) as [Telepathine]
   // The last name is the UTF-8 encoding of the previous one, read as Latin-1.
@@ -104,7 +104,7 @@ t.test('a newcomer keeps maps with similar names apart, in any script', async (t
   await world.stop()
 })
 
-t.test('with tls, keys and entries from before the start are readable, and have their proof', async (t) => {
+t.test('with tls, keys and map entries written before start() are readable and get signed', async (t) => {
   const world = new World(1)
   world.wallOffset = Date.now()
   const make = (...seeds: string[]): Telepathine => {

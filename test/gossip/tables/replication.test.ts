@@ -43,7 +43,7 @@ async function trafficOf(sim: Simulation, step: () => Promise<unknown>): Promise
   return sim.stats().bytes - bytes
 }
 
-t.test('restarts that wait only for joined() lose nothing, and a newcomer gets one copy after them', async (t) => {
+t.test('rolling restarts that wait only for joined() lose nothing, and each transfers one copy', async (t) => {
   const sim = await filled(1_500)
   const costs: number[] = []
   for (let i = 0; i < 12; i++) {
@@ -57,7 +57,7 @@ t.test('restarts that wait only for joined() lose nothing, and a newcomer gets o
   )
 })
 
-t.test('neither the death of a writer nor idle time costs traffic by the size of a map', async (t) => {
+t.test('traffic does not depend on the map size while the cluster is idle or when a writer dies', async (t) => {
   const [small, large] = [await filled(3), await filled(3_000)]
   const costsOf = async (sim: Simulation): Promise<number[]> => [
     await trafficOf(sim, () => sim.run(30_000)),
@@ -70,7 +70,7 @@ t.test('neither the death of a writer nor idle time costs traffic by the size of
   )
 })
 
-t.test('the sides of a partition merge at once, and exchange only what differs', async (t) => {
+t.test('the sides of a healed partition merge promptly, and exchange only the differences', async (t) => {
   const sim = await filled(4_000, 4)
   sim.partition([0, 1], [2, 3])
   sim.peers[0]?.map('m').set('left', 1)
@@ -81,7 +81,7 @@ t.test('the sides of a partition merge at once, and exchange only what differs',
   t.ok(bytes < 50_000, `${bytes} bytes, where the map has 500,000`)
 })
 
-seeded('the first entry of an idle cluster is repaired within 15 s', 12, async (t, seed) => {
+seeded('an idle cluster repairs the loss of its first map entry within 15 s', 12, async (t, seed) => {
   const sim = new Simulation({ peers: 10, seed, options: { udp: false } })
   await sim.run(25_000 + seed * 337)
   sim.partition([seed % 10])
@@ -92,7 +92,7 @@ seeded('the first entry of an idle cluster is repaired within 15 s', 12, async (
   t.ok(sim.peers.every((peer) => peer.map('m').has('k')))
 })
 
-t.test('a peer that stops hands over entries of others that only it holds', async (t) => {
+t.test("a stopping peer hands off other writers' entries if it has the only copy", async (t) => {
   const sim = await filled(3)
   sim.pause(2, 6_000)
   sim.partition([0, 1], [2])
@@ -105,7 +105,7 @@ t.test('a peer that stops hands over entries of others that only it holds', asyn
   t.equal(sim.peers[2]?.map('m').get('last'), 1)
 })
 
-t.test('peers with lower limits hold the same entries, however large', async (t) => {
+t.test('peers with lower size limits still receive all map entries, however large', async (t) => {
   const world = new World(1)
   const [writer] = (await world.cluster(1)) as [Telepathine]
   const limits = { maxKeyBytes: 16, maxValueBytes: 1_000, maxFrameBytes: 1 << 16, maxSharedBytes: 1 << 16 }
@@ -117,7 +117,7 @@ t.test('peers with lower limits hold the same entries, however large', async (t)
   await world.stop()
 })
 
-t.test('a newcomer also gets an entry that has reached only a peer that is not its seed', async (t) => {
+t.test('a joining peer receives an entry that has reached only a non-seed peer', async (t) => {
   const sim = await filled(5, 5)
   sim.partition([0, 1, 2], [3, 4])
   sim.peers[3]?.map('m').set('last', 1)
@@ -127,7 +127,7 @@ t.test('a newcomer also gets an entry that has reached only a peer that is not i
   t.strictSame(await atJoined(sim, sim.restart(3)), [6, 10])
 })
 
-t.test('so it does when that is the first entry of the cluster', async (t) => {
+t.test("a joining peer receives the cluster's first entry even if only a non-seed peer has it", async (t) => {
   const sim = new Simulation({ peers: 5 })
   await sim.run(2_000)
   sim.partition([0, 1, 2], [3, 4])
@@ -138,7 +138,7 @@ t.test('so it does when that is the first entry of the cluster', async (t) => {
   t.strictSame(await atJoined(sim, sim.restart(3)), [1, 0])
 })
 
-long('a newcomer is complete at once, whenever one of its sources ends', async (t) => {
+long('a joining peer completes promptly, regardless of when one of its sources crashes', async (t) => {
   for (let afterMs = 1; afterMs < 10; afterMs++) {
     const sim = await filled(3)
     await sim.peers[1]?.stop()
@@ -151,7 +151,7 @@ long('a newcomer is complete at once, whenever one of its sources ends', async (
   }
 })
 
-t.test('two newcomers wait for a stalled seed although a dial to it has timed out', async (t) => {
+t.test('two joining peers wait for a stalled seed even if a dial to it has timed out', async (t) => {
   const sim = await filled(3)
   for (const peer of sim.peers.slice(1)) await peer.stop()
   await sim.run(3_000)
@@ -161,7 +161,7 @@ t.test('two newcomers wait for a stalled seed although a dial to it has timed ou
   t.strictSame(await atJoined(sim, sim.restart(2)), [3, 6])
 })
 
-t.test('a peer that is alone keeps no second copy of a burst in its log', async (t) => {
+t.test('a lone peer does not keep a second copy of a burst of map writes in its log', async (t) => {
   const world = new World(1)
   const [writer] = (await world.cluster(1)) as [Telepathine]
   for (let i = 0; i < 3_000; i++) writer.map('m').set(`key ${i}`, 'x'.repeat(100))
@@ -181,7 +181,7 @@ t.test('seeds that restart while all seeds are down get the entries from the oth
   t.strictSame(await atJoined(sim, sim.restart(1)), [6, 12], 'the second')
 })
 
-long('newcomers whose sources have all died are complete once one of them is', async (t) => {
+long('joining peers whose sources have all died become complete once one of them does', async (t) => {
   for (const seed of [7, 16, 25]) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [20, 150] })
     await sim.run(3_000)
@@ -202,7 +202,7 @@ long('newcomers whose sources have all died are complete once one of them is', a
   }
 })
 
-t.test('a newcomer that cannot reach the complete peer waits for those that can', async (t) => {
+t.test('a joining peer that cannot reach the complete peer waits for peers that can', async (t) => {
   const sim = new Simulation({ peers: 4, seed: 75, loss: 0.3, latencyMs: [20, 150] })
   await sim.run(1_500)
   sim.peers[0]?.map('m').set('a', 1)
@@ -218,7 +218,7 @@ t.test('a newcomer that cannot reach the complete peer waits for those that can'
   t.equal(await held, 1)
 })
 
-t.test('a source that takes longer than the time limit for each answer still repairs a peer', async (t) => {
+t.test('a repair succeeds even if each response from the source exceeds the initial timeout', async (t) => {
   const world = new World(1)
   const [source, receiver] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const transport = world.transports.get(source.name) as MemoryTransport
@@ -238,7 +238,7 @@ t.test('a source that takes longer than the time limit for each answer still rep
   await world.stop()
 })
 
-long('a repair does not overtake the log of a writer', async (t) => {
+long("a table repair does not overtake a writer's log", async (t) => {
   for (let seed = 1; seed <= 4; seed++) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [5, 40], loss: seed % 2 === 0 ? 0.05 : 0 })
     await sim.run(3_000)
@@ -258,7 +258,7 @@ long('a repair does not overtake the log of a writer', async (t) => {
 })
 
 for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 })) {
-  t.test(`a key that changes all the time reaches a peer whose ${limit} keeps it from the log`, async (t) => {
+  t.test(`a constantly changing map key reaches a peer whose ${limit} blocks it in the log`, async (t) => {
     const world = new World(1)
     const [seed] = (await world.cluster(1)) as [Telepathine]
     const reader = await world.settle(
@@ -278,7 +278,7 @@ for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 
   })
 }
 
-t.test('what a newcomer writes before it meets its seed arrives before its later writes', async (t) => {
+t.test("a joining peer's writes from before it reaches its seed arrive before its later writes", async (t) => {
   for (let seed = 1; seed <= 4; seed++) {
     const sim = new Simulation({ peers: 2, seed, latencyMs: [5, 20] })
     await sim.run(2_000)
@@ -295,7 +295,7 @@ t.test('what a newcomer writes before it meets its seed arrives before its later
   }
 })
 
-t.test('entries with long keys expire in more turns than as many with short ones', async (t) => {
+t.test('entries with long keys expire over more event loop iterations than those with short keys', async (t) => {
   const mostInOneTurn = async (keyLength: number): Promise<number> => {
     const sim = new Simulation({ peers: 1 })
     await sim.run(1_000)

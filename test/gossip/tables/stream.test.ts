@@ -37,14 +37,14 @@ for (const isSigned of [false, true]) {
   const stream = streamOf(source)
   const signed = isSigned ? ', with proofs' : ''
 
-  t.test(`a receiver of all entries has the sums of their source${signed}`, async (t) => {
+  t.test(`a peer that receives all entries has the same checksum as their source${signed}`, async (t) => {
     const { tables } = peer(isSigned)
     const reader = new EntryReader(tables, isSigned ? name : undefined)
     reader.read(new Reader(stream), 50)
     t.strictSame([reader.merged, reader.checksums?.deep], [11, tables.checksums.deep], 'one deletion has ended')
   })
 
-  long(`damaged entries are merged or refused, and can be passed on${signed}`, async () => {
+  long(`corrupted entries are either rejected, or merged in a form that can be relayed${signed}`, async () => {
     holds(
       fc.property(fc.array(fc.tuple(fc.nat(stream.length - 1), fc.nat(255)), { maxLength: 4 }), (changes) => {
         const [bytes, receiver] = [stream.slice(), peer(isSigned)]
@@ -63,7 +63,7 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test('long keys that are left out fill a batch sooner than short ones', async (t) => {
+t.test('skipped entries use up a batch sooner if their keys are long', async (t) => {
   const leftOutInBatch = (keyLength: number): number => {
     const source = peer(false)
     const table = source.tables.open('M', 'map')

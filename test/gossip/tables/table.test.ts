@@ -49,7 +49,7 @@ const valueAt = (table: Table, row: number): number | undefined =>
   table.stateAt(row) === State.value ? table.at(row).record.at(-1) : undefined
 const entriesOf = (table: Table) => Array.from(table.rows(), (row) => [table.keyAt(row), valueAt(table, row)])
 
-t.test('a table behaves like a Map while it changes its form, also for iterations and lifetimes', async (t) => {
+t.test('a table behaves like a Map, including iteration and TTLs, when its storage layout changes', async (t) => {
   lower(t, {
     maxSmallTableKeys: 4,
     minAbandonedRows: 0,
@@ -127,7 +127,7 @@ t.test('a table behaves like a Map while it changes its form, also for iteration
   t.ok(Math.min(...counts) > 50, `tables grew, tables shrank and pools changed so often: ${counts.join(', ')}`)
 })
 
-t.test('a transfer brings each entry that it began with and no later one, while its tables change form', async (t) => {
+t.test('a transfer sends exactly the entries that existed at its start, even if table layouts change', async (t) => {
   const [source, target] = [new Bench(), new Bench()]
   const [growing, shrinking] = [source.store.open('M', 'growing'), source.store.open('M', 'shrinking')]
   for (let i = 0; i < 20; i++) source.write(growing, `${i}`, i)
@@ -164,7 +164,7 @@ t.test('the rows of deleted tables are freed', async (t) => {
   t.strictSame(entriesOf(kept), [['key', 7]])
 })
 
-t.test('a large value is not copied when its table changes its form', async (t) => {
+t.test("a large value is not copied when its table's storage layout changes", async (t) => {
   const bench = new Bench()
   const table = bench.store.open('M', 'm')
   bench.write(table, 'large', 1, Infinity, 1 << 20)

@@ -21,7 +21,7 @@ const malformed = (t: Test, read: () => unknown, why: string): void => {
 /** Any JavaScript string, including lone surrogates. */
 const anyText = fc.array(fc.nat(0xffff), { maxLength: 200 }).map((codes) => String.fromCharCode(...codes))
 
-t.test('numbers survive encoding, in the expected number of bytes', async (t) => {
+t.test('numbers round-trip and use the expected number of bytes', async (t) => {
   const pinned: [number, number][] = [
     [0, 1],
     [1, 1],
@@ -92,7 +92,7 @@ long('valid text is encoded as UTF-8', async () => {
   )
 })
 
-t.test('lone surrogates survive, and a pair is one character', async (t) => {
+t.test('lone surrogates round-trip, and a surrogate pair is encoded as one character', async (t) => {
   for (const text of ['\ud800', '\udfff', 'a\ud83d', '\ude00\ud83d', '\ud800\ud800\udc00', '\ud83d\ude00']) {
     const bytes = written((writer) => writer.text(text))
     t.equal(new Reader(bytes).text(100), text)
@@ -102,14 +102,14 @@ t.test('lone surrogates survive, and a pair is one character', async (t) => {
   t.equal(textLength('\ud83d'), 3)
 })
 
-t.test('long text survives decoding in several pieces', async (t) => {
+t.test('long strings that are decoded in several chunks round-trip', async (t) => {
   for (const length of [127, 128, 1_023, 1_024, 1_025, 5_000]) {
     const text = 'ä\ud83d\ude00'.repeat(length).slice(0, length)
     t.equal(new Reader(written((writer) => writer.text(text))).text(1e6), text)
   }
 })
 
-t.test('texts that share a cache slot are not confused', async () => {
+t.test('strings that share a cache slot are decoded correctly', async () => {
   holds(
     fc.property(fc.array(fc.string({ maxLength: 3 }), { minLength: 50, maxLength: 300 }), (texts) => {
       const reader = new Reader(written((writer) => texts.forEach((text) => writer.text(text))))
@@ -119,7 +119,7 @@ t.test('texts that share a cache slot are not confused', async () => {
   )
 })
 
-t.test('a decoded text stays valid after its message is overwritten', async (t) => {
+t.test('a cached string stays valid after its message buffer is overwritten', async (t) => {
   const bytes = written((writer) => writer.text('kept'))
   t.equal(new Reader(bytes).text(10), 'kept')
   bytes.fill(0)
@@ -155,7 +155,7 @@ t.test('lengths beyond the message or the limit are rejected', async (t) => {
   malformed(t, () => new Reader(new Uint8Array(0)).u8(), 'ends too early')
 })
 
-t.test('numbers above the safe integers are rejected', async (t) => {
+t.test('numbers above Number.MAX_SAFE_INTEGER are rejected', async (t) => {
   malformed(t, () => new Reader(new Uint8Array(9).fill(0xff)).varint(), 'number too large')
   malformed(
     t,
@@ -166,7 +166,7 @@ t.test('numbers above the safe integers are rejected', async (t) => {
   t.equal(new Reader(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f)).varint(), Number.MAX_SAFE_INTEGER)
 })
 
-t.test('any bytes are read or rejected, and never past the end', async () => {
+t.test('arbitrary bytes are either decoded or rejected, without reading past the end', async () => {
   const reads = fc.array(fc.constantFrom('u8', 'u32', 'u48', 'varint', 'text', 'bytes'))
   holds(
     fc.property(fc.uint8Array({ maxLength: 60 }), reads, fc.nat(60), (bytes, reads, end) => {

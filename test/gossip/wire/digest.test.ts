@@ -16,7 +16,7 @@ import { holds } from '../../fixtures/holds.js'
 import { varintLength } from '../fixtures/varint.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
-t.test('an entry survives encoding, within its size bounds', async () => {
+t.test('a digest entry round-trips and stays within its size bounds', async () => {
   const counter = fc.oneof(fc.nat(300), fc.integer({ min: 0, max: maxCounter }), fc.constant(maxCounter))
   holds(
     fc.property(fc.nat(500), counter, counter, fc.boolean(), fc.boolean(), (who, max, gc, incoming, alive) => {
@@ -42,7 +42,7 @@ t.test('an unknown log has version 0', async (t) => {
   t.same(readEntry(new Reader(writer.take())), { id: 123_456, max: 0, gc: 0, alive: false, incoming: false })
 })
 
-t.test('a list keeps its order', async (t) => {
+t.test('a list of digest entries keeps its order', async (t) => {
   const members = Array.from({ length: 200 }, (_, i) => stranger(nameOf(i)))
   members.forEach((member, i) => (member.log.maxVersion = i))
   const writer = new Writer()

@@ -13,14 +13,14 @@ const header = (change: (bytes: Uint8Array) => void = () => undefined, from = se
   return new Reader(bytes)
 }
 
-t.test('a header survives encoding, in the expected number of bytes', async (t) => {
+t.test('a header round-trips and uses the expected number of bytes', async (t) => {
   const reader = header()
   t.equal(reader.left, 11 + 15 + 6 + 2)
   t.same(readHeader(reader, tag), { kind: Message.delta, ...sender })
   t.equal(reader.left, 0)
 })
 
-t.test('the first bytes and the kinds are fixed', async (t) => {
+t.test('the leading header bytes and the message kind numbers never change', async (t) => {
   t.same(header().source.slice(0, 3), Uint8Array.of(0x74, 1, 4))
   t.same(Object.values(Message), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
 })
@@ -67,7 +67,7 @@ t.test('a malformed header is rejected', async (t) => {
   refused(header(undefined, { ...sender, beat: maxCounter + 1 }), 'number too large')
 })
 
-t.test('clusters have different tags', async (t) => {
+t.test('different cluster names have different tags', async (t) => {
   const tags = new Set(['', 'a', 'b', 'telepathine', 'Telepathine'].map((cluster) => clusterTag(cluster).join()))
   t.equal(tags.size, 5)
 })

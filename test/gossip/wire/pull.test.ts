@@ -7,7 +7,7 @@ function add(joiner: Reassembler, offset: number, content: string, hasMore: bool
   return batch && Buffer.from(batch.source.subarray(batch.at, batch.end)).toString()
 }
 
-t.test('parts are joined to a batch, also across the empty part that begins a window', async (t) => {
+t.test('parts are reassembled into a batch, even across the empty part that starts a window', async (t) => {
   const joiner = new Reassembler(100)
   t.equal(add(joiner, 0, 'whole', false), 'whole')
   t.equal(add(joiner, 0, 'ab', true), undefined)
@@ -17,7 +17,7 @@ t.test('parts are joined to a batch, also across the empty part that begins a wi
   t.equal(joiner.bufferedBytes, 0)
 })
 
-t.test('a new batch replaces an unfinished one, and a part that does not fit on ends it', async (t) => {
+t.test('a new batch replaces an unfinished one, and a part with the wrong offset discards the batch', async (t) => {
   const joiner = new Reassembler(100)
   add(joiner, 0, 'old', true)
   add(joiner, 0, 'n', true)

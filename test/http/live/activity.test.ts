@@ -32,7 +32,7 @@ t.test('a filter returns the latest 200 activity entries and the number of omitt
   t.equal(filter.flush().missed, undefined)
 })
 
-t.test('a changed filter drops the waiting activity entries that no longer match', async (t) => {
+t.test('changing the filter drops pending activity entries that no longer match', async (t) => {
   const filter = new StreamFilter({})
   for (const name of ['order', 'other']) filter.add({ id: 1, at: 0, kind: 'say', peer: 'a:1', name, text: '' })
   filter.setFilter({ text: 'order' })

@@ -72,7 +72,7 @@ t.test('a client gets a snapshot first, then deltas', async (t) => {
   t.equal(socket.sent.length, 2)
 })
 
-t.test('a client with a large backlog gets nothing, then a snapshot instead of the missed deltas', async (t) => {
+t.test('a client with a large backlog skips deltas, and gets a new snapshot when it catches up', async (t) => {
   const { socket, update } = clientFor()
   socket.says(hello)
   update(1)
@@ -89,7 +89,7 @@ t.test('a client with a large backlog gets nothing, then a snapshot instead of t
   )
 })
 
-t.test('overrun() repeats the search for keys', async (t) => {
+t.test('overrun() reruns the key search', async (t) => {
   const { socket, client, update } = clientFor()
   socket.says({ ...hello, want: { keys: {} } })
   const found = () => socket.sent.filter((message) => message.type === 'delta' && message.keys?.found).length
@@ -101,7 +101,7 @@ t.test('overrun() repeats the search for keys', async (t) => {
   t.equal(found(), 2)
 })
 
-t.test('a client gets no result of a search that it has ended, or after it has left', async (t) => {
+t.test('a client gets no search results after it cancels the search or disconnects', async (t) => {
   const ends = [
     (socket: FakeSocket) => socket.says({ type: 'want', want: { keys: null } }),
     (socket: FakeSocket) => socket.terminate(),
@@ -117,7 +117,7 @@ t.test('a client gets no result of a search that it has ended, or after it has l
   }
 })
 
-t.test('a client is closed after 30 s with a large backlog', async (t) => {
+t.test('a client is disconnected after 30 s with a large backlog', async (t) => {
   const { socket, fake, update, closed } = clientFor()
   socket.says(hello)
   socket.bufferedAmount = 2 << 20
@@ -131,7 +131,7 @@ t.test('a client is closed after 30 s with a large backlog', async (t) => {
   t.equal(closed.length, 1)
 })
 
-t.test('a client without hello is closed after 10 s', async (t) => {
+t.test('a client that sends no hello is disconnected after 10 s', async (t) => {
   const { socket, fake } = clientFor()
   fake.pass(10_000)
   t.strictSame(socket.closed, [LiveClose.timeout])
@@ -141,7 +141,7 @@ t.test('a client without hello is closed after 10 s', async (t) => {
   t.strictSame(polite.socket.closed, [])
 })
 
-t.test('a client that does not answer a ping is closed', async (t) => {
+t.test('a client that does not respond to a ping is disconnected', async (t) => {
   const { socket, client } = clientFor()
   t.equal(client.ping(), true)
   socket.emit('pong')

@@ -86,7 +86,7 @@ t.test('the feed streams the activity entries that match the filter', async (t) 
   )
 })
 
-t.test('the feed shows services of other peers with their figures', async (t) => {
+t.test("the feed shows other peers' services with their statistics", async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const work = new Dispatcher(b)
@@ -104,7 +104,7 @@ t.test('the feed shows services of other peers with their figures', async (t) =>
   await client.until(() => row() === undefined)
 })
 
-t.test('the feed shows the queue, queries its engine once for all clients, and never waits for it', async (t) => {
+t.test('the feed shows the queue, shares one query among all clients, and never blocks on it', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-live-'))
   const queue = await openQueue(`file:${folder}`)
   t.teardown(async () => {
@@ -190,24 +190,21 @@ t.test('the feed shows suspicions and their outcome', async (t) => {
   )
 })
 
-t.test(
-  'suspicions from before the first client are rows, but no activity entries, however late they arrive',
-  async (t) => {
-    const a = await served(t)
-    const suspicion = (about: string, ageMs: number) => {
-      return { id: about, by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
-    }
-    const suspicions = [suspicion('old:1', 100)]
-    t.capture(getPeerPort(a).state, 'membershipMessages', () => suspicions)
-    const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
-    await client.until(() => client.mirror.rumours.size === 1)
-    suspicions.push(suspicion('late:1', 50_000), suspicion('new:1', 0))
-    await client.until(() => client.activity.some(({ peer }) => peer === 'new:1'))
-    t.strictSame([client.activity.length, client.mirror.rumours.size], [1, 3])
-  },
-)
+t.test('suspicions that predate the first client appear as rows but not as activity, even if late', async (t) => {
+  const a = await served(t)
+  const suspicion = (about: string, ageMs: number) => {
+    return { id: about, by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
+  }
+  const suspicions = [suspicion('old:1', 100)]
+  t.capture(getPeerPort(a).state, 'membershipMessages', () => suspicions)
+  const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
+  await client.until(() => client.mirror.rumours.size === 1)
+  suspicions.push(suspicion('late:1', 50_000), suspicion('new:1', 0))
+  await client.until(() => client.activity.some(({ peer }) => peer === 'new:1'))
+  t.strictSame([client.activity.length, client.mirror.rumours.size], [1, 3])
+})
 
-t.test('the first client sees a suspicion whose reporter has restarted since', async (t) => {
+t.test('the first client sees a suspicion whose reporter has since restarted', async (t) => {
   const a = await served(t)
   const suspicion = { id: 'a', by: 'gone:1', about: 'lost:1', verdict: 'dead', incarnation: 1, beat: 1 }
   const logs = [[{ ...suspicion, at: Date.now(), stands: true }]]
@@ -218,7 +215,7 @@ t.test('the first client sees a suspicion whose reporter has restarted since', a
   t.match([...client.mirror.rumours.values()], [{ by: 'gone:1', about: 'lost:1', verdict: 'dead' }])
 })
 
-t.test('a new want keeps the waiting activity entries that it matches', async (t) => {
+t.test('changing the subscription keeps pending activity entries that still match', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello({ stream: {} })
   await client.read()
@@ -232,7 +229,7 @@ t.test('a new want keeps the waiting activity entries that it matches', async (t
   t.equal(client.activity.map(({ name }) => name).join(), 'first,order,last')
 })
 
-t.test('an invalid hello closes the connection', async (t) => {
+t.test('invalid, oversized or too frequent client messages close the connection', async (t) => {
   const a = await served(t)
   const rude = new FeedClient(t, a)
   await once(rude.socket, 'open')
@@ -249,7 +246,7 @@ t.test('an invalid hello closes the connection', async (t) => {
   t.equal(await large.closed(), 1009)
 })
 
-t.test('the feed of a private peer needs the token', async (t) => {
+t.test("a private peer's feed requires the token", async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   t.equal(await (await new FeedClient(t, a).hello()).closed(), LiveClose.unauthorized)
   t.equal(await (await new FeedClient(t, a).hello({}, { token: 'wrong-secret' })).closed(), LiveClose.unauthorized)
@@ -274,7 +271,7 @@ t.test('at most 64 clients can use the feed', async (t) => {
   await next.until(() => next.mirror.self)
 })
 
-t.test('ten searches compare no more keys in one turn than one does, and all of them end', async (t) => {
+t.test('ten concurrent searches share one budget per event loop iteration, and all finish', async (t) => {
   let compared = 0
   let most = 0
   const asTurn = (run: () => void) => () => {
@@ -298,7 +295,7 @@ t.test('ten searches compare no more keys in one turn than one does, and all of 
   t.ok(most > 0 && most <= 5_001, `${most} keys in one turn`)
 })
 
-t.test('a hello or a sample during a tick neither drops nor repeats a change', async (t) => {
+t.test('a hello or a history sample during a tick neither drops nor duplicates a change', async (t) => {
   let held: (() => void)[] | undefined
   const samplings: (() => void)[] = []
   const clock: Clock = {
@@ -347,7 +344,7 @@ t.test('a hello or a sample during a tick neither drops nor repeats a change', a
     t.strictSame([mirror.shared.has('map new'), mirror.history.length], [true, 1])
 })
 
-t.test('foreign pages cannot open the feed', async (t) => {
+t.test('a request with a foreign Origin or Host header cannot open the feed', async (t) => {
   const a = await served(t)
   for (const headers of [{ origin: 'http://evil.example' }, { host: 'evil.example' }]) {
     const foreign = new FeedClient(t, a, headers)
@@ -358,7 +355,7 @@ t.test('foreign pages cannot open the feed', async (t) => {
   await own.until(() => own.mirror.self)
 })
 
-t.test('requests without a WebSocket get an ordinary answer', async (t) => {
+t.test('requests that do not open a WebSocket get an ordinary HTTP response', async (t) => {
   const a = await served(t)
   t.match(await ask(a, '/live'), { status: 426, headers: { upgrade: 'websocket' } })
   const upgrade = { connection: 'Upgrade, HTTP2-Settings', upgrade: 'h2c', 'http2-settings': 'AAMAAABk' }
@@ -372,7 +369,7 @@ t.test('requests without a WebSocket get an ordinary answer', async (t) => {
   await once(garbage, 'close')
 })
 
-long('a client that does not read takes bounded memory, and then gets the present state', async (t) => {
+long('a client that does not read uses bounded memory, and later gets the current state', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello({ keys: {}, stream: {} })
   await client.until(() => client.mirror.self)
@@ -395,7 +392,7 @@ long('a client that does not read takes bounded memory, and then gets the presen
   await client.until(() => client.keys.size === 1)
 })
 
-t.test('clients are closed with 1001 when the peer stops', async (t) => {
+t.test('clients are disconnected with close code 1001 when the peer stops', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello()
   await client.until(() => client.mirror.self)

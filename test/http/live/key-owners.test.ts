@@ -7,7 +7,7 @@ import { getPeerPort } from '../../../lib/peer/port.js'
 import { long } from '../../fixtures/long.js'
 import { resultOf } from './fixtures/steps.js'
 
-t.test('keys of shared maps are found beside those of peers', async (t) => {
+t.test('a search finds keys in shared maps, and their changes are reported', async (t) => {
   const peer = new Telepathine(0)
   const port = getPeerPort(peer)
   peer.map('settings').set('mode', 'night')
@@ -34,7 +34,7 @@ t.test('keys of shared maps are found beside those of peers', async (t) => {
   )
 })
 
-t.test('presence lists and counters are found too, and their changes are reported', async (t) => {
+t.test('a search finds presence lists and counters, and their changes are reported', async (t) => {
   const peer = new Telepathine(0)
   const port = getPeerPort(peer)
   const owners = new KeyOwners(port)
@@ -61,7 +61,7 @@ t.test('presence lists and counters are found too, and their changes are reporte
   off()
 })
 
-t.test('the first rows of what is shared are those of the whole list', async (t) => {
+t.test('shared(limit) returns the first rows of the full sorted list', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 0; i < 50; i++) peer.presence(`room ${(i * 37) % 50}`).track('anna')
   peer.map('settings').set('mode', 'night')
@@ -73,7 +73,7 @@ t.test('the first rows of what is shared are those of the whole list', async (t)
   )
 })
 
-long('many lists are compared in steps, and those that are added meanwhile do not prolong that', async (t) => {
+long('many presence lists are scanned incrementally, and lists added meanwhile add no steps', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   let steps = 0
@@ -83,7 +83,7 @@ long('many lists are compared in steps, and those that are added meanwhile do no
   t.strictSame([steps, rows.map(({ key }) => key)], [2, ['presence room 1', 'presence room 10']])
 })
 
-t.test('a search through many lists takes several ticks, and has its rows by owner', async (t) => {
+t.test('a search through many presence lists takes several ticks, and sorts its rows by owner', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 2_500; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   peer.map('users').set('anna', 1)
@@ -98,7 +98,7 @@ t.test('a search through many lists takes several ticks, and has its rows by own
   )
 })
 
-t.test('the row of the counters lists no names', async (t) => {
+t.test('building the counters row does not enumerate counter names', async (t) => {
   const peer = new Telepathine(0)
   peer.counter('served').add()
   const listed = t.capture(getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry, 'counterNames', () => [

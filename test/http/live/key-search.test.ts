@@ -47,7 +47,7 @@ t.test('a search can be limited to the keys of one peer', async (t) => {
   t.equal(resultOf(search.flush()), undefined)
 })
 
-t.test('a large search runs over several ticks, counts all keys and returns some', async (t) => {
+t.test('a large search runs over several ticks, counts all matches and returns at most 500', async (t) => {
   const many = Object.fromEntries(Array.from({ length: 50_000 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': many })
   const search = new KeySearch(port, {})
@@ -57,7 +57,7 @@ t.test('a large search runs over several ticks, counts all keys and returns some
   t.strictSame([found?.count, set.length], [50_000, 500])
 })
 
-t.test('a search returns 200 changes per tick, and starts again after too many', async (t) => {
+t.test('a search returns 200 changes per tick, and restarts if there are too many', async (t) => {
   const keys = Object.fromEntries(Array.from({ length: 3_000 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': keys })
   const search = new KeySearch(port, {})
@@ -71,7 +71,7 @@ t.test('a search returns 200 changes per tick, and starts again after too many',
   t.match(resultOf(search.flush()), { found: { count: 3_000 } })
 })
 
-t.test('a search with more matches than rows counts them again after changes, once', async (t) => {
+t.test('a search with more matches than rows recounts them once after changes', async (t) => {
   const { port, held } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i])) })
   const search = new KeySearch(port, {})
   const counts = (): number[] => Array.from({ length: 50 }).flatMap(() => resultOf(search.flush())?.count ?? [])
@@ -92,7 +92,7 @@ function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
   return { patch, most }
 }
 
-t.test('a search reads 50 rows per turn, and sends them in the same tick', async (t) => {
+t.test('a search reads 50 rows per event loop iteration, and sends them all in the same tick', async (t) => {
   const keys = Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': keys })
   const reads = t.capture(port.state, 'getEntry', port.state.getEntry.bind(port.state))
@@ -102,7 +102,7 @@ t.test('a search reads 50 rows per turn, and sends them in the same tick', async
   t.match(tickOf(search, reads), { patch: { set: { length: 200 } }, most: 50 })
 })
 
-t.test('a search reads no share of a large counter, and keeps no counter in memory', async (t) => {
+t.test("a search neither reads a large counter's individual shares nor pins it in memory", async (t) => {
   const port = getPeerPort(new Telepathine(0))
   const { tables } = port.getInstance(SharedRegistry) as SharedRegistry
   // Write the shares directly, as if they came from other peers, so that the counter isn't opened locally.
@@ -114,7 +114,7 @@ t.test('a search reads no share of a large counter, and keeps no counter in memo
   t.equal(table.isPermanent, false)
 })
 
-t.test('a search that has left out keys is repeated once half of its rows have gone', async (t) => {
+t.test('a truncated search reruns once half of its rows have been removed', async (t) => {
   const { port, held } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 2_000 }, (_, i) => [`k${i}`, i])) })
   const search = new KeySearch(port, {})
   for (const { key } of resultOf(search.flush())?.set?.slice(0, 250) ?? []) {
@@ -129,7 +129,7 @@ t.test('a search that has left out keys is repeated once half of its rows have g
   t.equal(patches[2]?.set?.length, 500)
 })
 
-t.test('many changes of long keys are compared over several turns', async (t) => {
+t.test('many changes to long keys are matched over several event loop iterations', async (t) => {
   const keys = new Set([...Array.from({ length: 3_000 }, (_, i) => `${'x'.repeat(900)}${i}`), 'tea'])
   const search = new KeySearch(fakePort({ 'a:1': {} }).port, { text: 'tea' })
   resultOf(search.flush())

@@ -33,7 +33,7 @@ t.test('a preview reads only the parts that it shows', async (t) => {
   t.equal(preview(endless, 20).length, 20)
 })
 
-t.test('a preview of a circular value ends', async (t) => {
+t.test('a preview of a circular value is truncated', async (t) => {
   const self: Record<string, unknown> = {}
   self['self'] = self
   t.match(preview(self, 1_000), /^\{"self":\{.*…\}+$/)

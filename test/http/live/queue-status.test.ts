@@ -45,7 +45,7 @@ const row = {
   atLeast: 'waiting',
 }
 
-t.test('rows contain the last counts of the engine, and null for counts that it does not report', async (t) => {
+t.test("rows contain the engine's latest counts, and null for counts that it does not report", async (t) => {
   const { status, update } = made()
   await update(undefined)
   t.strictSame([status.rows, status.state], [[], null])
@@ -57,7 +57,7 @@ t.test('rows contain the last counts of the engine, and null for counts that it 
   t.equal(status.state, state, 'the same object without a change')
 })
 
-t.test('while the engine does not answer, the last rows stay, with the time since when', async (t) => {
+t.test('while the engine is unresponsive, the last rows are kept and silentSince is set', async (t) => {
   const { status, update } = made()
   await update(Promise.resolve([info]))
   await update(Promise.resolve(undefined))
@@ -69,7 +69,7 @@ t.test('while the engine does not answer, the last rows stay, with the time sinc
   t.strictSame([status.rows, status.state], [[], { silentSince: null, more: 0 }])
 })
 
-t.test('without a queue there are no rows, even if an answer arrives late', async (t) => {
+t.test('without a queue there are no rows, even if a response arrives late', async (t) => {
   const { status, update } = made()
   let answer = (_: QueueOverview[]): void => undefined
   void update(new Promise((resolve) => (answer = resolve)))
@@ -80,7 +80,7 @@ t.test('without a queue there are no rows, even if an answer arrives late', asyn
   t.strictSame([status.rows, status.state], [[], null])
 })
 
-t.test('names beyond the limit are counted, but have no rows', async (t) => {
+t.test('job names beyond the limit are counted but have no rows', async (t) => {
   const { status, update } = made()
   await update(
     Promise.resolve(

@@ -28,7 +28,7 @@ function rowsOf({ members }: Pick<Cluster<unknown>, 'members'>): EntityRow[] {
   })
 }
 
-long('each peer lists the counts of all hosts, until a host stops', async (t) => {
+long("every peer lists each host's entity counts, until that host stops", async (t) => {
   const cluster = await Cluster.of(counter)
   await cluster.until(Promise.all(keysOf(30).map((key) => cluster.at(0).get(key).add())))
   await cluster.listen(0, 'key 1')
@@ -50,7 +50,7 @@ long('each peer lists the counts of all hosts, until a host stops', async (t) =>
   await cluster.until(work.stop())
 })
 
-t.test('idle entities and their listeners add nothing to the log of their host', async (t) => {
+t.test("idle entities and their listeners add nothing to their host's log", async (t) => {
   const cluster = await Cluster.of((place) => counter(place, 40_000), { peers: 2 })
   const versions = () => cluster.members.map(({ peer }) => getPeerPort(peer).state.detail(peer.name)?.maxVersion)
   await cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(0).get(key).add())))
@@ -64,7 +64,7 @@ t.test('idle entities and their listeners add nothing to the log of their host',
   t.strictSame(open, [0, 0], 'their closing is reported')
 })
 
-t.test('the number of keys of a peer falls when they expire', async (t) => {
+t.test("a peer's key count drops when its keys expire", async (t) => {
   const sim = new Simulation({ peers: 1 })
   await sim.run(1_000)
   const [peer] = sim.peers as [Telepathine]

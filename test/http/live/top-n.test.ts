@@ -5,7 +5,7 @@ import { holds } from '../../fixtures/holds.js'
 
 const byRank = (a: { rank: number }, b: { rank: number }): number => a.rank - b.rank
 
-t.test('the first items are the beginning of a stable sort', async () => {
+t.test('keeps the same top N items as a stable sort', async () => {
   holds(
     fc.property(fc.array(fc.nat(9), { size: 'medium' }), fc.integer({ min: 1, max: 8 }), (ranks, limit) => {
       const items = ranks.map((rank, at) => ({ rank, at }))

@@ -38,7 +38,7 @@ t.test('every peer accepts tasks for services of any peer', async (t) => {
   t.equal(stream.text, '{"type":"chunk","value":2}\n{"type":"end","ok":true}\n')
 })
 
-t.test('each kind of failure has its status', async (t) => {
+t.test('each kind of failure has its own status code', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   let release: (() => void) | undefined
@@ -83,7 +83,7 @@ t.test('each kind of failure has its status', async (t) => {
   t.match(await ask(a, '/jobs/throw', { method: 'PUT', json: 0 }), { status: 405 })
 })
 
-t.test('a stream has a message for each value, and a late error in the last one', async (t) => {
+t.test('a streamed response has one message per value, and reports a late error in the last one', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   work.serve('count', async function* (to: number) {
@@ -128,7 +128,7 @@ t.test('a client that disconnects cancels its task', async (t) => {
   t.pass()
 })
 
-t.test('a task with respond-async answers with a token for its result', async (t) => {
+t.test('a task with respond-async returns a token for fetching its result', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   let release: ((value: unknown) => void) | undefined
@@ -148,7 +148,7 @@ t.test('a task with respond-async answers with a token for its result', async (t
   t.match(await ask(a, failed.headers.location ?? ''), { status: 404, json: { error: { code: 'ERR_NO_WORKER' } } })
 })
 
-t.test('a task with return=minimal answers 204 when a worker has accepted it', async (t) => {
+t.test('a task with return=minimal returns 204 once a worker has accepted it', async (t) => {
   const a = await served(t)
   const taken: unknown[] = []
   new Dispatcher(a).serve('log', (input: unknown) => (taken.push(input), 'unheard'))
@@ -159,7 +159,7 @@ t.test('a task with return=minimal answers 204 when a worker has accepted it', a
   t.match(await ask(a, '/jobs/nobody', post('x', minimal)), { status: 404 })
 })
 
-t.test('a task with select: all calls all workers', async (t) => {
+t.test('a task with X-Telepathine-Select: all calls every worker', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const c = await served(t, {}, [a.name])
@@ -201,7 +201,7 @@ t.test('a task with select: all calls all workers', async (t) => {
   t.match(await ask(a, '/jobs/name', post(0, { ...all, 'idempotency-key': 'k' })), { status: 400 })
 })
 
-t.test('a service that is missing for the moment is 503, an unknown one 404', async (t) => {
+t.test('a temporarily unavailable service returns 503, and an unknown one returns 404', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   new Dispatcher(b).serve('job', () => 1)

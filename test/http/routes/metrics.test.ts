@@ -3,7 +3,7 @@ import { Dispatcher } from '../../../lib/work/index.js'
 import { lint, parse } from '../../metrics/fixtures/exposition.js'
 import { ask, served } from '../fixtures/ask.js'
 
-t.test('/metrics has the metrics of the peer after each start, and of the process if configured', async (t) => {
+t.test('/metrics has peer metrics, also after a restart, and process metrics if enabled', async (t) => {
   const peer = await served(t, { http: { processMetrics: true } })
   const other = await served(t, {}, [peer.name])
   const work = new Dispatcher(other)
@@ -31,7 +31,7 @@ t.test('/metrics has the metrics of the peer after each start, and of the proces
   await work.stop()
 })
 
-t.test('/metrics needs the same access as all reading', async (t) => {
+t.test('/metrics has the same access control as other read routes', async (t) => {
   const token = 'a-token-for-reading'
   const open = await served(t, { http: { token } })
   t.equal((await ask(open, '/metrics')).status, 200)

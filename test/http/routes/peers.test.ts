@@ -21,13 +21,13 @@ function readiness(
   return { status }
 }
 
-t.test('a peer is ready when it has joined', async (t) => {
+t.test('a peer is ready once it has joined', async (t) => {
   t.match(readiness({}), { status: 200 })
   t.match(readiness({ hasJoined: false, isComplete: false }), { status: 503, message: 'still joining' })
   t.match(readiness({ isComplete: false }), { status: 503, message: 'has only part' })
 })
 
-t.test('a peer is not ready while it drains, or while its seeds refuse it', async (t) => {
+t.test('a peer is not ready while it is draining or its seeds reject it', async (t) => {
   t.match(readiness({}, true), { status: 503 })
   const notReadyReason = 'the seed a:1 refuses this peer'
   t.match(readiness({ notReadyReason }), { status: 503, message: notReadyReason })

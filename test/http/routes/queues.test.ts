@@ -9,7 +9,7 @@ import { queued } from '../fixtures/queued.js'
 const token = 'long-secret'
 const headers = { authorization: `Bearer ${token}` }
 
-t.test('the jobs of a name are listed by state, in pages', async (t) => {
+t.test('jobs are listed by name and state, with pagination', async (t) => {
   const { peer, work } = await queued(t, { http: { token } })
   const list = async (query: string) => (await ask(peer, `/queues/a/b?${query}`, { headers })).json
   const tokens = [await work.enqueue('a/b', 1, { key: 'k' }), await work.enqueue('a/b'), await work.enqueue('a/b')]
@@ -29,7 +29,7 @@ t.test('the jobs of a name are listed by state, in pages', async (t) => {
     t.match(await list(query), { error: { code: 'ERR_OPTION', message } })
 })
 
-t.test('a running job is listed with its progress, and cancelled', async (t) => {
+t.test('a running job is listed with its progress and can be cancelled', async (t) => {
   const { peer, work } = await queued(t)
   const begun = new Promise<void>((begin) => {
     work.serve(
@@ -55,7 +55,7 @@ t.test('a running job is listed with its progress, and cancelled', async (t) => 
   t.match(again, { status: 404, json: { error: { code: 'ERR_KEY', message: /finished, is unknown/ } } })
 })
 
-t.test('a name is paused, resumed and limited, also before it has jobs', async (t) => {
+t.test('a job name can be paused, resumed and rate-limited, even before it has jobs', async (t) => {
   const { peer, work } = await queued(t, { http: { token } })
   const change = (json: unknown) => ask(peer, '/queues/mail%2Fsend', { method: 'PUT', json, headers })
   const list = async () => (await ask(peer, '/queues')).json
@@ -81,7 +81,7 @@ t.test('a name is paused, resumed and limited, also before it has jobs', async (
   t.strictSame(await list(), [], 'a refused change has no effect')
 })
 
-t.test('an engine that cannot do it is refused, with the names of those that can', async (t) => {
+t.test('an operation that the engine does not support returns 400 and names engines that do', async (t) => {
   const peer = await served(t)
   const noQueue = { status: 400, json: { error: { code: 'ERR_OPTION', message: /has no queue/ } } }
   t.match(await ask(peer, '/queues/x', { method: 'PUT', json: { isPaused: true } }), noQueue)
@@ -96,7 +96,7 @@ t.test('an engine that cannot do it is refused, with the names of those that can
   t.match(await ask(peer, '/queues/x?state=running'), { status: 200, json: { jobs: [] } })
 })
 
-t.test('with a preview, listed jobs have their input, attempts, worker and error', async (t) => {
+t.test('with preview, listed jobs include their input, attempts, worker and error', async (t) => {
   const { peer, work } = await queued(t)
   const first = async (state: string) => {
     return ((await ask(peer, `/queues/a?state=${state}&preview=12`)).json as { jobs: object[] }).jobs[0]
@@ -115,7 +115,7 @@ t.test('with a preview, listed jobs have their input, attempts, worker and error
   t.match(await first('dead'), { token: failing, attempts: 1, worker: peer.name, error })
 })
 
-long('all dead letters of a name are retried once, also while they fail again', async (t) => {
+long('POST /retries retries each dead letter of a job name once, even if it fails again', async (t) => {
   const { peer, work } = await queued(t)
   const runs = new Map<unknown, number>()
   work.serve(
@@ -137,7 +137,7 @@ long('all dead letters of a name are retried once, also while they fail again', 
   for (const body of [{}, null, 3]) t.match(await retry(body), { status: 400, json: { error: { code: 'ERR_KEY' } } })
 })
 
-t.test('the status of a job and the discarding need the token, and a mistake discards nothing', async (t) => {
+t.test('job status and /discards require the token, and an invalid request discards nothing', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   work.serve('mail', () => Promise.reject(new Error('no')), { durable: true })
   const tokens = await Promise.all(Array.from({ length: 101 }, (_, n) => work.enqueue('mail', n, { attempts: 1 })))

@@ -5,7 +5,7 @@ import { ManualEngine } from '../../queue/fixtures/manual.js'
 import { ask, served } from '../fixtures/ask.js'
 import { queued } from '../fixtures/queued.js'
 
-t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
+t.test('schedules can be listed, run, paused, resumed and removed', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   const headers = { authorization: 'Bearer long-secret' }
   const change = (method: string, path: string) => ask(peer, path, { method, headers })
@@ -46,7 +46,7 @@ t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
   }
 })
 
-t.test('the text and the data of an error need the token', async (t) => {
+t.test("the message and data of a schedule's last error are shown only with the token", async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   work.serve(
     'bill',
@@ -68,7 +68,7 @@ t.test('the text and the data of an error need the token', async (t) => {
   t.match(await listed('long-secret'), [{ lastError: { message: /Anna/, data: { customer: 'Anna' } } }])
 })
 
-t.test('there are no schedules without a queue, and with an engine that has none', async (t) => {
+t.test('the schedule list is empty without a queue, or if the engine does not support schedules', async (t) => {
   const peer = await served(t)
   t.strictSame((await ask(peer, '/schedules')).json, [])
   const work = new Dispatcher(peer, { queue: new Queue('manual', new ManualEngine()) })

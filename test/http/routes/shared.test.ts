@@ -4,7 +4,7 @@ import { encodeValue } from '../../../lib/common/codec/values.js'
 import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { ask, served } from '../fixtures/ask.js'
 
-t.test('shared maps are read and changed', async (t) => {
+t.test('shared map entries can be listed, read, written and deleted', async (t) => {
   const peer = await served(t)
   t.strictSame((await ask(peer, '/maps')).json, { maps: [] })
   t.match(await ask(peer, '/maps/settings/mode', { method: 'PUT', json: 'night' }), { status: 204 })
@@ -21,7 +21,7 @@ t.test('shared maps are read and changed', async (t) => {
   t.equal((await ask(peer, '/maps')).text.includes('other'), false, 'reading creates no map')
 })
 
-t.test('presence lists and counters are read, and counters added to', async (t) => {
+t.test('presence lists and counters can be read, and counters can be incremented', async (t) => {
   const peer = await served(t)
   peer.presence('users').track('anna', { tab: 1 })
   const names = { anna: [{ peer: peer.name, meta: { tab: 1 } }] }
@@ -33,7 +33,7 @@ t.test('presence lists and counters are read, and counters added to', async (t) 
   t.match((await ask(peer, '/metrics')).text, 'telepathine_shared_entries{kind="presence"} 1')
 })
 
-t.test('the list of counters comes in steps, and keeps no counter in memory', async (t) => {
+t.test('listing counters is incremental and does not pin them in memory', async (t) => {
   const peer = await served(t)
   const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   // Write the shares directly, as if they came from other peers, so that the counter isn't opened locally.
@@ -45,7 +45,7 @@ t.test('the list of counters comes in steps, and keeps no counter in memory', as
   t.equal(table.isPermanent, false)
 })
 
-t.test('a presence list that was read goes with its last entry', async (t) => {
+t.test('a presence list that was read over HTTP is still removed with its last entry', async (t) => {
   const peer = await served(t)
   const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   // Add the entry directly, as if it came from another peer, so that the list isn't opened locally.

@@ -32,7 +32,7 @@ function slowPeer(t: Test, { delayMs = 0, hasLogger = true } = {}) {
   return { sim, peer, disk, lines, problems: getPeerPort(peer).problems }
 }
 
-t.test('a disk that hangs is a problem within 30 s, until it responds again', async (t) => {
+t.test('a hung disk is reported as a problem within 30 s, until it responds again', async (t) => {
   const { sim, peer, disk, lines, problems } = slowPeer(t)
   await sim.run(3_000)
   disk.delayMs = 120_000
@@ -46,7 +46,7 @@ t.test('a disk that hangs is a problem within 30 s, until it responds again', as
   t.equal(problems.counts.disk, 0)
 })
 
-t.test('without a logger, it prints one warning', async (t) => {
+t.test('without a logger, a hung disk causes one process warning', async (t) => {
   const { sim, peer, disk, lines } = slowPeer(t, { hasLogger: false })
   await sim.run(3_000)
   disk.delayMs = 120_000
@@ -67,13 +67,13 @@ t.test("a long save that makes progress isn't reported", async (t) => {
   disk.delayMs = 0
 })
 
-t.test('a start that waits for the disk says so', async (t) => {
+t.test('startup logs a warning while it waits for the disk', async (t) => {
   const { sim, lines } = slowPeer(t, { delayMs: 60_000 })
   await sim.run(30_000)
   t.equal(lines.length, 1)
 })
 
-t.test('a stop waits for its final save, and says so', async (t) => {
+t.test('stop() waits for the final save beyond its timeout, and logs a warning', async (t) => {
   const { sim, peer, disk, lines } = slowPeer(t)
   await sim.run(3_000)
   disk.delayMs = 60_000

@@ -16,7 +16,7 @@ t.test('a hot key is appended once per save', async (t) => {
   t.ok(bytesOf(disks) > before && bytesOf(disks) < before + 300)
 })
 
-t.test('the directory stays proportional to the data as that is rewritten and deleted', async (t) => {
+t.test('the directory size stays proportional to the data as it is rewritten and deleted', async (t) => {
   const disks = new Disks(t)
   const peer = await disks.start()
   for (let i = 0; i < 10; i++) {
@@ -46,7 +46,7 @@ t.test('a copy taken at any step of a compaction has all keys', async (t) => {
   t.strictSame(disks.warnings, [])
 })
 
-t.test('a directory that is deleted under a running peer is written again', async (t) => {
+t.test('a directory that is deleted while the peer is running is recreated', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.map('m').set('saved', 1))
   await disks.run(() => rmSync(disks.path('a'), { recursive: true }))
@@ -81,7 +81,7 @@ for (const [how, replace] of Object.entries(replacements)) {
   }
 }
 
-t.test('a snapshot is written again if a partial copy replaces its draft', async (t) => {
+t.test('a snapshot is rewritten if a partial copy replaces its temporary file', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => fill(peer, 100))
   const rename = disks.sandbox.stub(RealDirectory.prototype, 'rename').callThrough()

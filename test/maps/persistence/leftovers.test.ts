@@ -7,7 +7,7 @@ import { Disks, fill } from '../fixtures/persistent.js'
 const draft = '0123456789abcdef.shared.tmp'
 const extensionsOf = (disks: Disks, disk?: string): string[] => disks.files(disk).map(extname).sort()
 
-t.test('a start that is killed during its snapshot leaves a draft, which the next one removes first', async (t) => {
+t.test('a crash during the startup snapshot leaves a temporary file, which the next start removes first', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => fill(peer, 1_000))
   const create = disks.sandbox.stub(RealDirectory.prototype, 'create')
@@ -28,7 +28,7 @@ t.test('a start that is killed during its snapshot leaves a draft, which the nex
   t.strictSame([found, extensionsOf(disks, 'killed'), disks.warnings], [['.shared'], ['.shared'], []])
 })
 
-t.test("a starting peer keeps a draft that is growing, and other programs' temporary files", async (t) => {
+t.test('a starting peer keeps a temporary file that is still growing or belongs to another program', async (t) => {
   const disks = new Disks(t)
   await disks.run()
   for (const name of [draft, 'notes.tmp', 'backup.shared.tmp']) writeFileSync(disks.path('a', name), 'x')
@@ -41,7 +41,7 @@ t.test("a starting peer keeps a draft that is growing, and other programs' tempo
   t.strictSame(extensionsOf(disks), ['.shared', '.tmp', '.tmp', '.tmp'])
 })
 
-t.test('a running peer removes a draft once it stops growing', async (t) => {
+t.test("a running peer removes another process's temporary snapshot file once it stops growing", async (t) => {
   const disks = new Disks(t)
   const peer = await disks.start()
   const draftsAfterCheck = async (): Promise<number> => {
@@ -57,7 +57,7 @@ t.test('a running peer removes a draft once it stops growing', async (t) => {
   t.equal(await draftsAfterCheck(), 0)
 })
 
-t.test('a peer whose draft is removed writes it again', async (t) => {
+t.test('a peer rewrites its snapshot if its temporary file is removed', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add())
   const rename = disks.sandbox.stub(RealDirectory.prototype, 'rename').callThrough()
@@ -103,7 +103,7 @@ for (const [what, [damage, isKept]] of Object.entries(damages)) {
   }
 }
 
-t.test('a torn file stays until its content has been saved', async (t) => {
+t.test('a file with a torn write is kept until its content has been saved elsewhere', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add())
   appendFileSync(disks.files()[0]!, 'x')

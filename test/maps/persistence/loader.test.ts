@@ -57,7 +57,7 @@ t.test('an old file loads with a warning, and a renamed one is ignored with a wa
   t.strictSame([disks.warnings.length, disks.files().length], [2, 4])
 })
 
-t.test('startup fails without touching a directory that it cannot use', async (t) => {
+t.test('startup fails without modifying a directory that it cannot use', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add())
   const [file] = disks.files()
@@ -95,7 +95,7 @@ t.test('overlapping runs in one directory keep the writes of both', async (t) =>
 })
 
 for (const merger of ['the running peer', 'a starting peer']) {
-  t.test(`a short deletionMS holds until ${merger} has merged an abandoned file`, async (t) => {
+  t.test(`tombstones outlast a short deletionMS until ${merger} has merged an abandoned file`, async (t) => {
     const disks = new Disks(t)
     const old = await disks.start()
     for (const key of ['deleted', 'deleted remotely', 'expired']) old.map('m').set(key, 'old')

@@ -43,7 +43,7 @@ for (const [what, ending] of Object.entries(endings)) {
   })
 }
 
-t.test('an exit before ready() warns about its writes', async (t) => {
+t.test('an exit before ready() warns about unsaved writes', async (t) => {
   const script = await spawn(t, new Disks(t), `create().start().counter('c').add(); process.exit()`)
   t.equal(await script.ended, 0)
   t.match(script.stderr, /could save its latest maps and counters; await peer\.ready\(\)/)
@@ -117,7 +117,7 @@ t.test('an exit with unsaved writes saves everything if the directory has been m
   t.strictSame([await disks.read(), disks.warnings], [{ last: 1, c: 1 }, []])
 })
 
-t.test("an exit keeps its last writes if another run has merged its file, and a snapshot doesn't fit", async (t) => {
+t.test("an exit saves its last writes if another run has merged its file and a snapshot doesn't fit", async (t) => {
   const disks = new Disks(t)
   const code = `import fs from 'node:fs'
     import { syncBuiltinESMExports } from 'node:module'
@@ -271,7 +271,7 @@ t.test('telepathine peer --persist-shared saves the writes of other peers', asyn
   t.strictSame([await command.ended, await disks.read()], [0, { flag: true }])
 })
 
-t.test("under the permission model, the start fails unless the grant covers the directory's files", async (t) => {
+t.test("under the permission model, startup fails unless the grant covers the directory's files", async (t) => {
   const disks = new Disks(t)
   const library = pathToFileURL(join(await presentPackage(t), 'dist/lib/index.js')).href
   const code = `import { Telepathine } from '${library}'

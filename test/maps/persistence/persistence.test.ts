@@ -14,7 +14,7 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const noSpace = Object.assign(new Error('no space left'), { code: 'ENOSPC' })
 
-t.test('a restart restores maps and counters before ready(), with one change per key', async (t) => {
+t.test('a restart restores maps and counters before ready(), with one change event per key', async (t) => {
   const disks = new Disks(t)
   const first = await disks.start()
   const expiresAt = Date.now() + hour
@@ -55,7 +55,7 @@ t.test('a restart restores maps and counters before ready(), with one change per
   t.strictSame(disks.warnings, [])
 })
 
-t.test('writers are saved, and the security settings can change between runs', async (t) => {
+t.test("each entry's writer is saved, and the security settings can change between runs", async (t) => {
   const disks = new Disks(t)
   const tls = certificatesOf('one')
   const first = disks.create('a', [], { tls })
@@ -80,7 +80,7 @@ t.test('data is loaded even if a seed rejects the peer', async (t) => {
   t.strictSame(contentOf(await disks.create('a', [seed]).start().ready()), { saved: 1 })
 })
 
-t.test('the option takes a path or false', async (t) => {
+t.test('persistShared must be a path or false, and flushShared() requires a path', async (t) => {
   for (const persistShared of [true, '', 7, {}, 'a\0b'] as never[]) {
     t.throws(() => new Telepathine(0, [], { persistShared }), { code: 'ERR_OPTION', message: /path of a directory/ })
   }
@@ -88,7 +88,7 @@ t.test('the option takes a path or false', async (t) => {
   await t.rejects(peer.flushShared(), { code: 'ERR_OPTION', message: /requires the persistShared option/ })
 })
 
-t.test('flushShared() works during the start, during the stop and after it', async (t) => {
+t.test('flushShared() works during startup, during shutdown and after shutdown', async (t) => {
   const disks = new Disks(t)
   const peer = disks.create()
   peer.counter('c').add()
@@ -100,7 +100,7 @@ t.test('flushShared() works during the start, during the stop and after it', asy
   t.strictSame([await disks.read('copy'), await disks.read()], [{ c: 1 }, { c: 2 }])
 })
 
-t.test('a stop before ready() saves the early writes alongside the existing data', async (t) => {
+t.test('stop() before ready() saves early writes alongside the existing data', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add(1))
   const peer = disks.create('a', [await disks.start('b')]).start()
@@ -160,7 +160,7 @@ t.test('a full disk is reported once, and saving resumes automatically', async (
   t.strictSame(contentOf(restarted), { during: 1 })
 })
 
-t.test('the warning about evicted tombstones names a shared directory only with persistShared', async (t) => {
+t.test('the evicted-tombstones warning mentions a shared directory only with persistShared', async (t) => {
   const disks = new Disks(t)
   for (const persistShared of [disks.path('a'), false] as const) {
     const lines: string[] = []
@@ -189,7 +189,7 @@ t.test('steady writes are saved at most ten times per second, and concurrent flu
   t.notOk(existsSync(disks.path('virtual')), "the real disk isn't touched")
 })
 
-t.test('when all peers start together, joined() has the newest value of any disk', async (t) => {
+t.test('when all peers start together, each has the newest value from any disk once joined() resolves', async (t) => {
   const sim = new Simulation({ peers: 3, options: { persistShared: 'data' } })
   await sim.run(3_000)
   await warningsOf(async () => {

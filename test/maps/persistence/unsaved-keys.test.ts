@@ -6,7 +6,7 @@ import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { fill } from '../fixtures/persistent.js'
 
-t.test('each key is tracked once, and none when a snapshot is cheaper', async (t) => {
+t.test('each unsaved key is tracked once, and tracking stops when a snapshot is cheaper', async (t) => {
   const peer = new Telepathine(0)
   const store = getPeerPort(peer).getInstance(SharedRegistry)!.tables.peer.gossip.tables
   const unsaved = new UnsavedKeys(store)

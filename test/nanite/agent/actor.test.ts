@@ -32,7 +32,7 @@ t.test('an action can send requests to other actors', async (t) => {
   t.ok(cluster.mocks.some(({ seen }) => seen.some(({ payload }) => payload === 'pushed')))
 })
 
-t.test('the requests of an action share the deadline of the request that it serves', async (t) => {
+t.test("an action's nested requests inherit the deadline of the request that it is serving", async (t) => {
   const cluster = await SimulatedAgents.of(2)
   const ended: unknown[] = []
   class Nested extends Actor {
@@ -60,7 +60,7 @@ t.test('an actor without an agent cannot send requests', async (t) => {
   t.throws(() => new Caller().push('/mock/list'), { code: 'ERR_STOPPED' })
 })
 
-t.test('isActor and isActorClass recognise actors and their classes', async (t) => {
+t.test('isActor and isActorClass recognize actors and actor classes', async (t) => {
   t.ok(isActor(new Mock()))
   t.ok(isActorClass(Mock))
   for (const none of [Mock, {}, null, undefined, 'Mock', () => undefined]) t.notOk(isActor(none))

@@ -8,7 +8,7 @@ class Foo extends Actor {
   index(): void {}
 }
 
-t.test('the longest prefix determines the actor, the rest the method, by default index', async (t) => {
+t.test('routes to the actor with the longest prefix, and defaults to its index method', async (t) => {
   const [foo, namespaced, plain] = [new Foo(), new Foo(), new Foo()]
   const routes = new ActorRoutes()
   routes.register(foo)
@@ -43,7 +43,7 @@ t.test('an actor replaces another with the same prefix', async (t) => {
   t.equal(routes.find('/foo')?.actor, other)
 })
 
-t.test('exposed names that are no methods are ignored with a warning', async (t) => {
+t.test("warns about and ignores exposed names that aren't valid methods", async (t) => {
   class Wrong extends Actor {
     static expose = ['nothing', 'text', 'request', 'a/b', 'right', '__proto__']
     text = 'no method'
@@ -60,7 +60,7 @@ t.test('exposed names that are no methods are ignored with a warning', async (t)
   )
 })
 
-t.test('a value that is no actor is refused', async (t) => {
+t.test('rejects a non-actor, an empty prefix and an invalid expose list', async (t) => {
   const routes = new ActorRoutes()
   for (const none of [undefined, null, {}, Foo, 'Foo', new Date()]) {
     const message = /^actor must be an instance of a class that extends Actor, got /

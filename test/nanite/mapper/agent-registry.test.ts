@@ -29,7 +29,7 @@ t.test('an agent that stops pinging is not chosen until it pings again, even if 
   t.strictSame(told, [`+${first}`])
 })
 
-t.test('an agent with a longer ping interval is not considered silent', async (t) => {
+t.test("doesn't time out an agent whose ping interval is longer than agent_timeout", async (t) => {
   const told: string[] = []
   const timeout = (identity: string): void => void told.push(identity)
   const cluster = await SimulatedAgents.of(1, () => ({ ping_time: 20 }), { agent_timeout: 1, callbacks: { timeout } })
@@ -38,7 +38,7 @@ t.test('an agent with a longer ping interval is not considered silent', async (t
   t.equal(cluster.mapper.agents().length, 1)
 })
 
-t.test('a timeout callback that returns false keeps a silent agent in the list, but it is not chosen', async (t) => {
+t.test("doesn't select a crashed agent even if the timeout callback returns false", async (t) => {
   const cluster = await SimulatedAgents.of(1, undefined, { callbacks: { timeout: () => false } })
   cluster.sim.crash(0)
   await cluster.sim.run(5_000)
@@ -46,7 +46,7 @@ t.test('a timeout callback that returns false keeps a silent agent in the list, 
   t.equal(cluster.mapper.request('/mock/list'), false)
 })
 
-t.test('an exception in a callback is emitted by the peer, and has no other effect', async (t) => {
+t.test('an exception in a callback is emitted as a peer error and has no other effect', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const errors: unknown[] = []
   const [a, b] = sim.peers
@@ -84,7 +84,7 @@ t.test('an exception in a callback is emitted by the peer, and has no other effe
   )
 })
 
-t.test('malformed adverts are ignored', async (t) => {
+t.test('ignores malformed agent advertisements', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const stranger = cluster.sim.add()
   const many = Array.from({ length: 20_000 }, (_, i) => `/s/${i}`)
@@ -116,7 +116,7 @@ t.test('malformed adverts are ignored', async (t) => {
   t.strictSame(job.missing, [{ agent: stranger.name, reason: 'ERR_NO_WORKER' }])
 })
 
-t.test('malformed replies are reported as missing answers', async (t) => {
+t.test('reports an agent that sends a malformed response as missing', async (t) => {
   const cluster = await SimulatedAgents.of(0)
   const stranger = cluster.sim.add()
   const { Dispatcher } = await import('../../../lib/work/index.js')
@@ -160,7 +160,7 @@ t.test('a restarted peer offers the same routes again', async (t) => {
   t.equal(Object.keys((await cluster.answer('/mock/list', '', 'all')).results).length, 2)
 })
 
-t.test('an agent that stops while its peer is stopped does not return with the peer', async (t) => {
+t.test("an agent stopped while its peer is stopped doesn't return when the peer restarts", async (t) => {
   const cluster = await SimulatedAgents.of(1)
   void cluster.peer(0).stop()
   await cluster.sim.run(1_000)
@@ -172,7 +172,7 @@ t.test('an agent that stops while its peer is stopped does not return with the p
   t.strictSame(cluster.peer(0).keys(), [])
 })
 
-t.test('choosing one of 1,000 agents takes one pass over them at most', async (t) => {
+t.test('selecting one of 1,000 agents takes at most one pass over the list', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [peer] = sim.peers
   if (!peer) throw new Error('no peer')
@@ -238,7 +238,7 @@ t.test('a register callback can send a request to its agent', async (t) => {
   t.strictSame(outcomes.sort(byName), [...all, ...all].sort(byName))
 })
 
-t.test('a blocked agent times out only after agent_timeout, whenever its ping is due', async (t) => {
+t.test('a blocked agent times out only after agent_timeout, regardless of when its ping is due', async (t) => {
   const told: string[] = []
   const callbacks = { register: () => void told.push('register'), timeout: () => void told.push('timeout') }
   const { sim } = await SimulatedAgents.of(1, undefined, { callbacks })
@@ -254,7 +254,7 @@ t.test('a blocked agent times out only after agent_timeout, whenever its ping is
   t.strictSame(told, ['timeout', 'register'])
 })
 
-t.test('agent_timeout counts from the beginning of a silence', async (t) => {
+t.test('agent_timeout is measured from when the agent stops responding', async (t) => {
   let timeouts = 0
   const { sim } = await SimulatedAgents.of(1, undefined, {
     agent_timeout: 6,

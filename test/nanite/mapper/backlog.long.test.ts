@@ -2,7 +2,7 @@ import t from 'tap'
 import { Agent, Mapper } from '../../../lib/nanite/index.js'
 import { facts, Mail, numbers, post, sorted } from '../fixtures/mail.js'
 
-t.test('a burst beyond the room of the agent runs completely and in order', async (t) => {
+t.test("runs every push in order when a burst exceeds the agent's capacity", async (t) => {
   const { sim, mapper, sent, lost } = await post(1, 1, () => ({ prefetch: 64 }))
   for (const i of numbers(1_500)) mapper.push('/mail/send', i)
   await sim.run(500)
@@ -10,7 +10,7 @@ t.test('a burst beyond the room of the agent runs completely and in order', asyn
   t.strictSame([lost, mapper.pending], [[], 0])
 })
 
-t.test('an agent whose requests time out, and whose process blocks, runs each push in order', async (t) => {
+t.test('runs every push in order even while requests time out and the agent stalls', async (t) => {
   const { sim, mapper, sent, lost } = await post(300, 1, () => ({ prefetch: 1 }))
   let unanswered = 0
   for (const i of numbers(60)) {
@@ -37,7 +37,7 @@ t.test('an agent whose requests time out, and whose process blocks, runs each pu
   t.strictSame(lost, [])
 })
 
-t.test('pushes of two mappers wait for the same full agent, also with a target or all', async (t) => {
+t.test('pushes from two mappers wait for the same full agent, with a target or the all selector', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(1, 1, () => ({ prefetch: 64 }))
   const other = new Mapper(cluster.peer(1))
   for (const i of numbers(700)) {
@@ -49,7 +49,7 @@ t.test('pushes of two mappers wait for the same full agent, also with a target o
   t.strictSame(lost, [])
 })
 
-t.test('offline requests beyond the room of the agent are all answered', async (t) => {
+t.test("every offline request gets a response, even beyond the agent's capacity", async (t) => {
   const { cluster, sim, mapper } = await post(1, 1, () => ({ prefetch: 64 }), { offline_failsafe: true })
   let answered = 0
   for (const i of numbers(1_200)) {
@@ -60,7 +60,7 @@ t.test('offline requests beyond the room of the agent are all answered', async (
   t.equal(answered, 1_200)
 })
 
-t.test('stop waits for pushes that wait for room, and reports those that wait for an agent', async (t) => {
+t.test('stop() sends pushes that are waiting for capacity, and reports those that have no agent', async (t) => {
   const { sim, mapper, sent, lost } = await post(1, 1, () => ({ prefetch: 64 }), { offline_failsafe: true })
   for (const i of numbers(1_200)) mapper.push('/mail/send', i)
   mapper.push('/no/agent', 'offline')
@@ -70,7 +70,7 @@ t.test('stop waits for pushes that wait for room, and reports those that wait fo
   t.equal(sent().length, 1_200)
 })
 
-t.test('an agent that joins takes a part of the backlog, and another route does not wait behind it', async (t) => {
+t.test("a new agent takes part of the backlog, and other routes aren't blocked by it", async (t) => {
   const { cluster, sim, mapper, mails, sent } = await post(100, 2, () => ({ prefetch: 16 }))
   for (const i of numbers(1_200)) mapper.push('/mail/send', i, { tags: ['mail'], offline_failsafe: true })
   cluster.agent(0).tag('mail')
@@ -84,14 +84,14 @@ t.test('an agent that joins takes a part of the backlog, and another route does 
   t.equal(mails[1]?.sent.length, 160)
 })
 
-t.test('a mapper refuses a push while 100,000 are pending', async (t) => {
+t.test('a mapper rejects a push while 100,000 are pending', async (t) => {
   const { mapper } = await post(1, 1)
   for (const i of numbers(100_000)) mapper.push('/mail/send', i)
   t.throws(() => mapper.push('/mail/send'), { code: 'ERR_OVERLOAD', message: /mapper\.pending/ })
 })
 
 for (const isBack of [true, false]) {
-  t.test(`the backlog of a killed agent ${isBack ? 'runs after its restart' : 'is reported in the end'}`, async (t) => {
+  t.test(`the backlog of a killed agent ${isBack ? 'runs after its restart' : 'is eventually reported'}`, async (t) => {
     const { cluster, sim, mapper, lost } = await post(5_000, 1, () => ({ prefetch: 1 }), { agent_timeout: 5 })
     for (const i of numbers(1_030)) mapper.push('/mail/send', i)
     await sim.run(100)

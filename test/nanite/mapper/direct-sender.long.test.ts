@@ -24,7 +24,7 @@ const faults = [
 t.setTimeout(300_000 * rounds)
 
 t.test(
-  `each push and request runs or is reported, while processes stop, die and return (seed ${seed})`,
+  `every push and request runs or is reported while processes stop, crash and restart (seed ${seed})`,
   {
     timeout: 300_000 * rounds,
   },

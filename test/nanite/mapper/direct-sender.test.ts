@@ -6,7 +6,7 @@ import { warningsOf } from '../../fixtures/warnings.js'
 import { facts, Mail, numbers, oneAtATime, post, sorted } from '../fixtures/mail.js'
 import { SimulatedAgents } from '../fixtures/simulated-agents.js'
 
-t.test('a push outlasts the timeout of its mapper; its own timeout ends it with a report', async (t) => {
+t.test("a push ignores the mapper's timeout, but is reported if its own timeout expires", async (t) => {
   const { sim, mapper, sent, lost } = await post(200, 1, oneAtATime, { timeout: 500 })
   for (const i of numbers(5)) mapper.push('/mail/send', i)
   mapper.push('/mail/send', 'urgent', { timeout: 300 })
@@ -20,7 +20,7 @@ t.test('a push outlasts the timeout of its mapper; its own timeout ends it with 
   t.match(lost[0], { type: '/mail/send', token: /^[0-9a-f]{32}$/, message: /^a push of "\/mail\/send" / })
 })
 
-t.test('a push with a payload that cannot be sent throws; a request without a callback is reported', async (t) => {
+t.test('an unserializable payload throws for a push, and is reported for a request with no callback', async (t) => {
   const { sim, mapper, lost } = await post(1, 1)
   const payload = { onSent(): void {} }
   t.throws(() => mapper.push('/mail/send', payload), { code: 'ERR_VALUE', message: /onSent/ })
@@ -31,7 +31,7 @@ t.test('a push with a payload that cannot be sent throws; a request without a ca
   t.equal(mapper.pending, 0)
 })
 
-t.test('the pushes of a killed agent are reported, and without a listener counted in warnings', async (t) => {
+t.test('reports the pushes of a killed agent as errors, or as warnings if there is no listener', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(200, 2, oneAtATime)
   for (const i of numbers(3)) mapper.push('/mail/send', i)
   await sim.run(300)
@@ -52,7 +52,7 @@ t.test('the pushes of a killed agent are reported, and without a listener counte
   t.match(warnings, { length: 2, 0: /may have been lost/ }, 'the first, and the sum of the others')
 })
 
-t.test('an agent that stops returns its waiting pushes, and another agent runs them', async (t) => {
+t.test('an agent that shuts down returns its waiting pushes, and another agent runs them', async (t) => {
   const { cluster, sim, mapper, mails, lost } = await post(200, 2, oneAtATime)
   for (const i of numbers(5)) mapper.push('/mail/send', i)
   await sim.run(50)
@@ -66,7 +66,7 @@ t.test('an agent that stops returns its waiting pushes, and another agent runs t
 })
 
 for (const part of ['agent', 'peer'] as const) {
-  t.test(`pushes outlive their mapper, and the agent reports those left when its ${part} stops`, async (t) => {
+  t.test(`pushes outlive their mapper, and the agent reports unfinished ones when its ${part} stops`, async (t) => {
     const { cluster, sim, mapper, sent, errors, lost } = await post(200, 1, oneAtATime)
     for (const i of numbers(4)) mapper.push('/mail/send', i)
     await mapper.stop()
@@ -81,7 +81,7 @@ for (const part of ['agent', 'peer'] as const) {
   })
 }
 
-t.test('a peer that stops reports how many requests wait for an agent, and sends them after a start', async (t) => {
+t.test('a stopping peer reports how many offline requests are waiting, and sends them on restart', async (t) => {
   const { cluster, sim, mapper, lost } = await post(1, 1, undefined, { offline_failsafe: true })
   mapper.push('/late/send', 'kept')
   void cluster.peer(1).stop()
@@ -102,14 +102,14 @@ t.test('a denied push is reported', async (t) => {
   t.strictSame(facts(lost), [[1, 'ERR_DENIED', false]])
 })
 
-t.test('the push of an action outlives the deadline of that action', async (t) => {
+t.test("a push sent by an action outlives that action's deadline", async (t) => {
   const { sim, mapper, sent, errors } = await post(500, 1)
   mapper.request('/mail/forward', 'on', { timeout: 100 }, () => undefined)
   await sim.run(1_000)
   t.strictSame([sent(), errors.flat()], [['on'], []])
 })
 
-t.test('pushes and requests to one agent begin in the order in which they were made', async (t) => {
+t.test('pushes and requests to one agent start in the order they were sent', async (t) => {
   const { cluster, sim, mapper } = await post(1, 1)
   for (const i of numbers(6)) {
     if (i % 2 === 0) mapper.push('/mock/echo', i)
@@ -122,7 +122,7 @@ t.test('pushes and requests to one agent begin in the order in which they were m
   )
 })
 
-t.test('a payload that is changed later arrives as it was, offline or at a second agent', async (t) => {
+t.test("mutating a payload after sending doesn't affect offline or retried deliveries", async (t) => {
   const { cluster, sim, mapper, sent } = await post(1, 2, oneAtATime, { offline_failsafe: true })
   const order = { id: 0 }
   void cluster.agent(0).stop()
@@ -138,7 +138,7 @@ t.test('a payload that is changed later arrives as it was, offline or at a secon
   t.ok(Buffer.alloc(100_000, 1).equals(sent()[4] as Buffer))
 })
 
-t.test('an action may return the same object for each request', async (t) => {
+t.test('an action can reuse the same result object for every request', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const result = { id: 0 }
   Object.assign(cluster.mocks[0] as object, { echo: (id: number) => Object.assign(result, { id }) })
@@ -150,7 +150,7 @@ t.test('an action may return the same object for each request', async (t) => {
   )
 })
 
-t.test('a request and a push for a route that their agent has lost go to another agent', async (t) => {
+t.test('requests and pushes go to another agent if the first no longer serves the route', async (t) => {
   const { cluster, sim, mapper, mails } = await post(1, 2, oneAtATime)
   cluster.agent(0).register(new (class extends Actor {})(), 'mail')
   mapper.push('/mail/send', 1)
@@ -159,7 +159,7 @@ t.test('a request and a push for a route that their agent has lost go to another
   t.equal(sorted(mails[1]?.sent ?? []), '1,2')
 })
 
-t.test('an agent that restarts is not chosen by the routes or the status of its earlier incarnation', async (t) => {
+t.test("discards the routes and status of a restarted agent's previous incarnation", async (t) => {
   const { cluster, sim, mapper } = await post(1, 2, oneAtATime, { callbacks: { timeout: () => false } })
   sim.crash(0)
   sim.crash(1, { silent: true })
@@ -173,7 +173,7 @@ t.test('an agent that restarts is not chosen by the routes or the status of its 
   )
 })
 
-t.test('a push is reported if its frame is lost although the mapper sees no lost connection', async (t) => {
+t.test('reports a push whose frame is dropped even if the mapper sees no disconnect', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(12_000, 1)
   mapper.push('/mail/send', 'slow')
   await sim.run(10)
@@ -185,7 +185,7 @@ t.test('a push is reported if its frame is lost although the mapper sees no lost
   t.strictSame([sent(), facts(lost)], [['slow'], [['dropped', 'ERR_PEER_LOST', true]]])
 })
 
-t.test('a mapper that stood still sends nothing to an agent that was killed meanwhile', async (t) => {
+t.test('a stalled mapper sends nothing to an agent that was killed during the stall', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(1, 2)
   const asked: ReturnType<typeof cluster.ask>[] = []
   cluster.peer(2).after(1, () => {
@@ -203,7 +203,7 @@ t.test('a mapper that stood still sends nothing to an agent that was killed mean
   )
 })
 
-t.test('a mapper that stood still for longer than agent_timeout keeps its agents', async (t) => {
+t.test('a mapper that stalls for longer than agent_timeout keeps its agents', async (t) => {
   const timeout = stub()
   const { sim } = await post(1, 2, undefined, { callbacks: { timeout } })
   sim.pause(2, 20_000)
@@ -211,7 +211,7 @@ t.test('a mapper that stood still for longer than agent_timeout keeps its agents
   t.equal(timeout.callCount, 0)
 })
 
-t.test('a peer that stops right after a burst hands over the pushes of its mapper', async (t) => {
+t.test("a peer that stops right after a burst still delivers its mapper's pushes", async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(1, 1, oneAtATime)
   for (const i of numbers(50)) mapper.push('/mail/send', i)
   await cluster.peer(1).stop()

@@ -9,7 +9,7 @@ const agentPath = join(import.meta.dirname, '../fixtures/agent.ts')
 
 t.setTimeout(fileMs)
 
-t.test('a killed process is reported as missing, and chosen again when it is back', async (t) => {
+t.test('reports a killed agent process as missing, and selects it again after it restarts', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   const mapper = new Mapper(peer)

@@ -7,7 +7,7 @@ import { warningsOf } from '../../fixtures/warnings.js'
 import { Mock, SimulatedAgents } from '../fixtures/simulated-agents.js'
 import { long } from '../../fixtures/long.js'
 
-long('each request has one outcome in time, while agents are killed and return under load', async (t) => {
+long('every request calls back once within its timeout while agents crash and restart under load', async (t) => {
   const agents = 20
   const seconds = 6
   const sim = new Simulation({ peers: agents + 2 })
@@ -52,7 +52,7 @@ long('each request has one outcome in time, while agents are killed and return u
   for (const mapper of mappers) t.equal(mapper.pending, 0)
 })
 
-t.test('stop calls back all pending requests, and later ones are refused', async (t) => {
+t.test('stop() calls back all pending requests and rejects new ones', async (t) => {
   const cluster = await SimulatedAgents.of(1, undefined, { offline_failsafe: true })
   const running = cluster.ask('/mock/late', 5_000)
   const waiting = cluster.ask('/nobody/knows')
@@ -77,7 +77,7 @@ t.test('stop calls back all pending requests, and later ones are refused', async
   t.strictSame(late.outcomes[0]?.results, { [cluster.name(0)]: 'at last' })
 })
 
-t.test('an agent runs at most prefetch requests at a time, and others go elsewhere', async (t) => {
+t.test('an agent runs at most prefetch requests at a time, and overflow goes to other agents', async (t) => {
   const cluster = await SimulatedAgents.of(2, (i) => ({ prefetch: 1, status_proc: () => i }))
   let running = 0
   let most = 0
@@ -97,7 +97,7 @@ t.test('an agent runs at most prefetch requests at a time, and others go elsewhe
   t.equal(by.filter((i) => i === 1).length, 5, 'the others go elsewhere')
 })
 
-t.test('payloads and results can be any shareable values', async (t) => {
+t.test('payloads and results can be any serializable value', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const [name] = [cluster.name(0)]
   for (const value of [undefined, null, 0, '', [], { a: [1, { b: null }] }, 'x'.repeat(1_000_000), new Date(5)]) {
@@ -108,7 +108,7 @@ t.test('payloads and results can be any shareable values', async (t) => {
   t.strictSame(job.missing, [{ agent: name, reason: 'ERR_VALUE' }])
 })
 
-t.test('an offline request calls back at the timeout of its mapper, by default with a warning', async (t) => {
+t.test("an offline request calls back at the mapper's timeout, and warns if that is the default", async (t) => {
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true, timeout: 300 })
   const short = cluster.ask('/nobody/knows')
   const usual = cluster.ask('/nobody/knows', '', { offline_failsafe: true }, new Mapper(cluster.peer(0)))
@@ -119,7 +119,7 @@ t.test('an offline request calls back at the timeout of its mapper, by default w
   t.strictSame(usual.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })
 
-t.test('a timeout and a grace of 30 days do not end at the limit of one timer', async (t) => {
+t.test('supports a timeout and a grace period longer than the maximum setTimeout delay', async (t) => {
   const monthMs = 30 * 86_400_000
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true })
   const { clock } = getPeerPort(cluster.peer(0))
@@ -134,7 +134,7 @@ t.test('a timeout and a grace of 30 days do not end at the limit of one timer', 
   t.strictSame(outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })
 
-t.test('least_loaded compares statuses that are arrays element by element', async (t) => {
+t.test('least_loaded compares array statuses element by element', async (t) => {
   const cluster = await SimulatedAgents.of(2, (i) => ({ status_proc: () => [10 - i, 0] }))
   t.strictSame(Object.keys((await cluster.answer('/mock/list')).results), [cluster.name(1)])
 })

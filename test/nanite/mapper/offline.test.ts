@@ -94,7 +94,7 @@ t.test('a persistent request waits in the queue for an agent, and calls back onc
   await until(() => mapper.pending === 0)
 })
 
-t.test('an exception in an action is the answer to a queued request', async (t) => {
+t.test('an exception in an action becomes the response to a queued request', async (t) => {
   const { mapper: newMapper, agent: newAgent } = await stage(t)
   const mapper = await newMapper()
   const agent = await newAgent(mapper.identity)
@@ -127,7 +127,7 @@ t.test('a queued offline_failsafe request survives its mapper', async (t) => {
   )
 })
 
-t.test('a queued request expires, and excludes a target, tags and mappers without a queue', async (t) => {
+t.test("a persistent request can time out, requires a queue, and can't have a target or tags", async (t) => {
   const { mapper: newMapper } = await stage(t)
   const mapper = await newMapper()
   const [, job] = await outcome(mapper, '/mock/echo', 1, { persistent: true, timeout: 50 })
@@ -142,14 +142,14 @@ t.test('a queued request expires, and excludes a target, tags and mappers withou
   t.throws(() => bare.request('/mock/echo', 1, persistent), { code: 'ERR_OPTION', message: /openQueue/ })
 })
 
-t.test('a persistent push to a closed queue is reported before stop resolves', async (t) => {
+t.test('a persistent push to a closed queue is reported before stop() resolves', async (t) => {
   const { mapper, errors } = await (await stage(t)).closed()
   mapper.push('/mock/echo', 'unstored')
   await mapper.stop()
   t.match(errors, [{ code: 'ERR_QUEUE', type: '/mock/echo', payload: 'unstored' }])
 })
 
-t.test('a queued offline request calls back at the timeout of its mapper, and stays in the queue', async (t) => {
+t.test("a queued offline request calls back at the mapper's timeout but stays in the queue", async (t) => {
   const { mapper: newMapper, stored } = await stage(t)
   const mapper = await newMapper({ offline_failsafe: true, timeout: 20 })
   const jobs: Job[] = []

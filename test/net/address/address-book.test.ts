@@ -2,7 +2,7 @@ import t from 'tap'
 import { HostResolver } from '../../../lib/net/address/host-resolver.js'
 import { AddressBook } from '../../../lib/net/address/address-book.js'
 
-t.test('a destination keeps the name, with the host and port of the address map', async (t) => {
+t.test("a destination keeps the peer's name but uses the host and port from the address map", async (t) => {
   const addresses = new AddressBook({ '10.0.0.1': 'localhost', '10.0.0.2:1': '[::1]:2' })
   t.strictSame(addresses.find(':9000'), { name: '127.0.0.1:9000', host: '127.0.0.1', port: 9_000, family: 4 })
   t.strictSame(addresses.find('10.0.0.1:7'), { name: '10.0.0.1:7', host: 'localhost', port: 7, family: 0 })
@@ -15,13 +15,13 @@ t.test('a malformed address has no destination', async (t) => {
   for (const to of ['', ':', ':0', 'nonsense', '1.2.3:4']) t.equal(addresses.find(to), undefined)
 })
 
-t.test('more names than the cache holds are still found', async (t) => {
+t.test('names still resolve after the cache overflows', async (t) => {
   const addresses = new AddressBook({})
   for (let i = 1; i <= 10_000; i++) addresses.find(`10.0.0.1:${i}`)
   t.match(addresses.find('10.0.0.1:1'), { port: 1 })
 })
 
-t.test('concurrent look-ups of a host name share one answer, which is cached', async (t) => {
+t.test('concurrent lookups of a host name get the same result, which is cached', async (t) => {
   const addresses = new AddressBook({})
   const ask = (): Promise<unknown> => new Promise((resolve) => addresses.resolve('localhost', 4, resolve))
   const both = await Promise.all([ask(), ask()])
@@ -31,7 +31,7 @@ t.test('concurrent look-ups of a host name share one answer, which is cached', a
   t.equal(now, '127.0.0.1', 'at once')
 })
 
-t.test('IPv4 addresses come first, and those without a route last', async (t) => {
+t.test('IPv4 addresses are preferred, and unroutable addresses come last', async (t) => {
   const hostAddresses = ['::1', '10.0.0.1', '10.0.0.2'].map((address, i) => ({ address, family: i === 0 ? 6 : 4 }))
   const addresses = new AddressBook({}, new HostResolver((_host, _options, found) => found(null, hostAddresses)))
   const resolve = (family: 4 | 6): string | undefined => {
@@ -47,7 +47,7 @@ t.test('IPv4 addresses come first, and those without a route last', async (t) =>
   t.equal(resolve(4), '10.0.0.1', 'an IPv4 socket has no other')
 })
 
-t.test('at most 64 callers wait for a host name, and an unknown name has no address', async (t) => {
+t.test('at most 64 callers can wait for one lookup, and an unknown host resolves to undefined', async (t) => {
   const addresses = new AddressBook({})
   let refused = 0
   const ask = (): Promise<unknown> => new Promise((resolve) => addresses.resolve('nowhere.invalid', 4, resolve))

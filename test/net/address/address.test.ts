@@ -12,7 +12,7 @@ import {
 } from '../../../lib/net/address/address.js'
 import { holds } from '../../fixtures/holds.js'
 
-t.test('addresses are parsed, and formatted canonically', async (t) => {
+t.test('parses addresses and formats them canonically', async (t) => {
   const table: Record<string, [host: string, port: number, written: string]> = {
     '127.0.0.1:9000': ['127.0.0.1', 9_000, '127.0.0.1:9000'],
     ':9000': ['127.0.0.1', 9_000, '127.0.0.1:9000'],
@@ -37,7 +37,7 @@ t.test('addresses are parsed, and formatted canonically', async (t) => {
   }
 })
 
-t.test('malformed addresses are refused with the rule and the value', async (t) => {
+t.test('a malformed address throws an error with the expected format and the value', async (t) => {
   const malformed = [
     '',
     ':',
@@ -102,12 +102,12 @@ t.test('malformed addresses are refused with the rule and the value', async (t) 
   t.throws(() => parseAddress(Object.create(null)), { code: 'ERR_ADDRESS', message: /got an object$/ })
 })
 
-t.test('port 0 cannot be dialled', async (t) => {
+t.test('port 0 is rejected when the minimum port is 1', async (t) => {
   t.throws(() => parseAddress(':0', 1), { code: 'ERR_ADDRESS', message: /from 1 to 65535/ })
   t.strictSame(parseAddress(':1', 1), { host: '127.0.0.1', port: 1 })
 })
 
-t.test('hosts have a canonical form', async (t) => {
+t.test('hosts are normalized to a canonical form, and invalid hosts throw', async (t) => {
   const table = {
     '::1': '::1',
     '[::1]': '::1',
@@ -122,7 +122,7 @@ t.test('hosts have a canonical form', async (t) => {
   }
 })
 
-t.test('detects the family of a host, and loopback', async (t) => {
+t.test("detects a host's IP family and whether it is a loopback address", async (t) => {
   t.strictSame(['::1', '127.0.0.1', 'localhost', 'example.com'].map(ipFamily), [6, 4, 0, 0])
   t.strictSame(['::1', '127.0.0.1', '127.9.9.9', 'localhost'].map(isLoopback), [true, true, true, true])
   t.strictSame(['::', '10.0.0.1', 'example.com', 'fe80::1%eth0'].map(isLoopback), [false, false, false, false])
@@ -136,7 +136,7 @@ t.test('remote hosts may contain any interface name', async (t) => {
   }
 })
 
-t.test('every peer name that the protocol accepts is an address', async (t) => {
+t.test('every peer name that the protocol accepts is a valid address', async (t) => {
   const parts = ['::', ':', '.', '1', '0', '255', '256', 'a', 'fe80', '-', '_', '0x1', '[', ']', '%', 'g', '']
   const text = fc.array(fc.constantFrom(...parts), { maxLength: 20 }).map((some) => some.join(''))
   const name = fc.oneof(
@@ -152,7 +152,7 @@ t.test('every peer name that the protocol accepts is an address', async (t) => {
   t.pass()
 })
 
-t.test('the address map prefers entries with a port, and applies once', async (t) => {
+t.test('the address map prefers entries with a port and is not applied recursively', async (t) => {
   const look = createAddressMapper({
     '10.0.0.1': 'Gateway',
     '10.0.0.1:9001': '[::1]:19001',
@@ -171,7 +171,7 @@ t.test('the address map prefers entries with a port, and applies once', async (t
   t.equal(at('10.0.0.2:9000'), '10.0.0.2:9000')
 })
 
-t.test('a malformed entry in an address map is refused', async (t) => {
+t.test('a malformed entry in the address map throws ERR_ADDRESS', async (t) => {
   const odd = [
     ['a', 'b:1'],
     ['a:1', 'b'],

@@ -19,7 +19,7 @@ function find(
   return new Promise((resolve) => shuffledLookup(unit, names)('peers', options, (...answer) => resolve(answer)))
 }
 
-t.test('each address of a name comes first at times', async (t) => {
+t.test("shuffles a host's addresses so that each one is sometimes first", async (t) => {
   const random = seededRandom(1)
   const first = new Map<string, number>()
   for (let i = 0; i < 300; i++) {
@@ -32,7 +32,7 @@ t.test('each address of a name comes first at times', async (t) => {
   for (const host of hosts) t.ok((first.get(host) ?? 0) > 60, `${host}: ${first.get(host)}`)
 })
 
-t.test('a look-up of a single address returns a random one of the requested family', async (t) => {
+t.test('a single-address lookup returns a random address of the requested family', async (t) => {
   const random = seededRandom(1)
   const found = new Set<unknown>()
   for (let i = 0; i < 50; i++) {
@@ -44,13 +44,13 @@ t.test('a look-up of a single address returns a random one of the requested fami
   t.match(await find(peers, { family: 6 }), [null, '::1', 6])
 })
 
-t.test('a failed look-up and a name without addresses are errors', async (t) => {
+t.test('a failed lookup and a host without addresses both return errors', async (t) => {
   const error = Object.assign(new Error('no'), { code: 'EAI_AGAIN' })
   t.match(await find(new HostResolver((_host, _options, found) => found(error, []))), [{ code: 'EAI_AGAIN' }])
   t.match(await find(new HostResolver((_host, _options, found) => found(null, []))), [{ code: 'ENOTFOUND' }])
 })
 
-t.test('the default is the resolver of the system', async (t) => {
+t.test('uses the system resolver by default', async (t) => {
   const found = await new Promise((resolve) => shuffledLookup()('localhost', {}, (_error, address) => resolve(address)))
   t.match(found, /^(127\.0\.0\.1|::1)$/)
 })
@@ -72,7 +72,7 @@ function slowSystem() {
   return { names, asked, answer, at: (ms: number) => void (now = ms) }
 }
 
-t.test('a name has one look-up at a time, and a growing pause after each failure', async (t) => {
+t.test('runs one lookup per host at a time, and backs off after each failure', async (t) => {
   const { names, asked, answer, at } = slowSystem()
   let answers = 0
   const ask = (): void => names.find('dead.example', 0, Infinity, () => answers++)
@@ -92,7 +92,7 @@ t.test('a name has one look-up at a time, and a growing pause after each failure
   t.strictSame(begun, [600, 1_700, 3_300, 4_900, 6_500, 8_100])
 })
 
-t.test('a slow name pauses for the duration of its look-up, and waits for other slow names', async (t) => {
+t.test('after a slow failed lookup, a host backs off for as long, and slow hosts retry one at a time', async (t) => {
   const { names, asked, answer, at } = slowSystem()
   const ask = (host: string): void => names.find(host, 0, Infinity, () => undefined)
   for (const host of ['a', 'b']) ask(host)
@@ -110,7 +110,7 @@ t.test('a slow name pauses for the duration of its look-up, and waits for other 
   t.strictSame(asked.splice(0), ['b'])
 })
 
-t.test('a cached answer serves callers that accept its age', async (t) => {
+t.test("a cached result is used only if it is within the caller's maximum age", async (t) => {
   const { names, asked, answer, at } = slowSystem()
   let found: unknown
   const ask = (maxAgeMs: number): void => names.find('a', maxAgeMs, Infinity, (_error, all) => (found = all))

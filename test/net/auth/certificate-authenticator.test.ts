@@ -27,7 +27,7 @@ t.test("both sides present a certificate, which must be valid for the peer's nam
   t.match(two.rejectionReason(client, 'localhost.evil:9'), /not valid/)
 })
 
-t.test('both sides refuse the certificate of another authority', async (t) => {
+t.test('both sides reject a certificate from another CA', async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   const trusting = withCertificate('stranger')
   t.type(await dial(t, trusting, port), TLSSocket, 'in TLS 1.3 the client finishes before the server verifies')
@@ -38,21 +38,21 @@ t.test('both sides refuse the certificate of another authority', async (t) => {
   t.equal(await next(), 'aborted the TLS handshake')
 })
 
-t.test('the environment cannot disable the verification of certificates', async (t) => {
+t.test('NODE_TLS_REJECT_UNAUTHORIZED=0 does not disable certificate verification', async (t) => {
   unverified(t)
   const { port } = await listen(t, withCertificate('stranger', 'elsewhere'))
   t.match(await dial(t, withCertificate('one'), port), { code: 'SELF_SIGNED_CERT_IN_CHAIN' })
   t.type(await dial(t, withKey(), port), Error)
 })
 
-t.test('a client without a certificate is refused, also if it has a key', async (t) => {
+t.test('a client without a certificate is rejected, even if it has a network key', async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   await secure(t, connect({ port, host: '127.0.0.1', rejectUnauthorized: false }))
   t.match(await next(), /^certificate rejected: /)
   t.type(await dial(t, withKey(), port), Error)
 })
 
-t.test('a connection survives a renewed certificate, but not a change of the authority', async (t) => {
+t.test('a connection survives certificate renewal, but not a change of CA', async (t) => {
   const ours = certificates('one')
   const authenticator = new CertificateAuthenticator(ours, 5_000)
   const { port, next } = await listen(t, authenticator)
@@ -69,7 +69,7 @@ t.test('a connection survives a renewed certificate, but not a change of the aut
   t.throws(() => ours.replace(certificatesOf('two')), /not for 127\.0\.0\.1/)
 })
 
-t.test('if the first address of a host refuses, the next one is dialled', async (t) => {
+t.test("tries a host's next address if the first refuses the connection", async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   const client = (await dialSecond(t, withCertificate('one'), port)) as TLSSocket
   t.equal(client.encrypted, true)

@@ -18,7 +18,7 @@ const year = 365 * 24 * 3_600_000
 const statement = Buffer.from('whatever')
 
 for (const kind of ['ed25519', 'ec', 'rsa']) {
-  t.test(`signs with a key of type ${kind}`, async (t) => {
+  t.test(`signs and verifies with an ${kind} key`, async (t) => {
     const signer = new CertificateSignatures(of(kind)).signer()
     const signature = signer.sign(statement)
     t.ok(signature.length <= maxSignatureBytes)
@@ -32,7 +32,7 @@ for (const kind of ['ed25519', 'ec', 'rsa']) {
   })
 }
 
-t.test('a certificate is trusted for its names, and for incarnations that began while it was valid', async (t) => {
+t.test('a certificate is trusted only for its names and for incarnations started while it was valid', async (t) => {
   const { certificate } = new CertificateSignatures(of('ed25519')).signer()
   const isTrusted = (who: string, since: number): boolean => verifier.trust(certificate, who, since) !== undefined
   t.ok(isTrusted('127.0.0.1:1', now))
@@ -44,7 +44,7 @@ t.test('a certificate is trusted for its names, and for incarnations that began 
   t.notOk(isTrusted(name, now - 50 * year))
 })
 
-t.test('certificates of another issuer or for another purpose are refused', async (t) => {
+t.test('certificates from another issuer or for another purpose are rejected', async (t) => {
   const shown = (from: Certificates): Uint8Array => new CertificateSignatures(from).signer().certificate
   const elsewhere = new Certificates(certificatesOf('one'), '127.0.0.1')
   t.equal(verifier.trust(shown(elsewhere), name, now), undefined, 'another authority')
@@ -78,7 +78,7 @@ t.test('a signer keeps its key when the certificate is replaced', async (t) => {
   t.notMatch(inspect(signatures, { depth: 9, showHidden: true }), /PRIVATE/)
 })
 
-t.test('a hash covers both parts, and salts are random', async (t) => {
+t.test('a hash covers both of its inputs, and salts are random', async (t) => {
   for (const length of [0, 1, 100, 4_096, 5_000]) {
     const bytes = Buffer.alloc(length + 10, 'x')
     const whole = verifier.hash(bytes, new Uint8Array(0))

@@ -32,7 +32,7 @@ async function sessionOf(t: Test): Promise<Buffer> {
   return session
 }
 
-t.test('recognises peers by the identity of their network key', async (t) => {
+t.test("recognizes a peer's ClientHello by the identity of its network key", async (t) => {
   const keys = new KeyAuthenticator(new Keyring(['a key of the cluster'], 'test'), 1_000)
   const peer = await firstBytes(t, (port) => keys.dial({ port, host: '127.0.0.1' }))
   t.equal(offersNetworkKey(peer), true)
@@ -44,7 +44,7 @@ t.test('recognises peers by the identity of their network key', async (t) => {
   t.equal(offersNetworkKey(resumed), false)
 })
 
-t.test('needs the whole message, and takes no damaged one for a peer', async (t) => {
+t.test("waits for the complete ClientHello, and does not mistake a corrupt one for a peer's", async (t) => {
   const keys = new KeyAuthenticator(new Keyring(['a key of the cluster'], 'test'), 1_000)
   const hello = await firstBytes(t, (port) => keys.dial({ port, host: '127.0.0.1' }))
   for (let length = 0; length < hello.length; length++) t.equal(offersNetworkKey(hello.subarray(0, length)), undefined)

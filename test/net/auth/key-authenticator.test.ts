@@ -49,7 +49,7 @@ t.test('a peer with the key is accepted, and the session has forward secrecy', a
   t.equal(bytes.toString(), 'hello')
 })
 
-t.test('both sides refuse another key, and the same key in another cluster', async (t) => {
+t.test('both sides reject a different key, or the same key with a different cluster name', async (t) => {
   const { port, next } = await listen(t, withKey())
   for (const ring of [ringOf('another key of a cluster'), new Keyring([secret], 'other')]) {
     const authenticator = withKey(ring)
@@ -59,7 +59,7 @@ t.test('both sides refuse another key, and the same key in another cluster', asy
   }
 })
 
-t.test('the identity of the key, visible on the wire, is not enough to connect', async (t) => {
+t.test("knowing the key's identity, which is visible on the wire, is not enough to connect", async (t) => {
   const { port, next } = await listen(t, withKey())
   const { identity } = ringOf(secret).first
   const pskCallback = (): { psk: Buffer; identity: string } => ({ psk: randomBytes(32), identity })
@@ -67,7 +67,7 @@ t.test('the identity of the key, visible on the wire, is not enough to connect',
   t.equal(await next(), noCommonKey)
 })
 
-t.test('certificates are refused at both ends, regardless of their authority', async (t) => {
+t.test('both sides reject certificates, regardless of their CA', async (t) => {
   const { port, next } = await listen(t, withKey())
   const { cert, key, ca } = certificatesOf('one')
   const options = { cert: Buffer.from(cert), key: Buffer.from(key), ca: Buffer.from(ca) }
@@ -83,7 +83,7 @@ t.test('certificates are refused at both ends, regardless of their authority', a
   t.equal(withKey().explainError(error, false), noCommonKey)
 })
 
-t.test('TLS 1.2 is refused', async (t) => {
+t.test('TLS 1.2 is rejected', async (t) => {
   const { port, next } = await listen(t, withKey())
   const { identity, connections } = ringOf(secret).first
   const pskCallback = (): { psk: Buffer; identity: string } => ({ psk: connections.export(), identity })
@@ -92,7 +92,7 @@ t.test('TLS 1.2 is refused', async (t) => {
   t.equal(await next(), noCommonKey)
 })
 
-t.test('garbage is answered by a TLS alert at most, half a handshake by nothing', async (t) => {
+t.test('garbage gets at most a TLS alert in response, and a partial handshake gets nothing', async (t) => {
   const { port, next } = await listen(t, new KeyAuthenticator(ringOf(secret), 50))
   const garbage = await send(t, port, Buffer.concat([Uint8Array.of(0x16, 3, 1, 2, 0), randomBytes(600)]))
   t.equal(await next(), noCommonKey)
@@ -104,7 +104,7 @@ t.test('garbage is answered by a TLS alert at most, half a handshake by nothing'
   t.equal(half.answer().length, 0)
 })
 
-t.test('a connection is authentic until its key is removed', async (t) => {
+t.test('a connection stays authenticated until its key is removed', async (t) => {
   const ring = ringOf('the key before', secret)
   const authenticator = withKey(ring)
   const { port, next } = await listen(t, authenticator)
@@ -138,7 +138,7 @@ t.test('a session cannot be resumed after its key was replaced', async (t) => {
   }
 })
 
-t.test('network errors have no explanation', async (t) => {
+t.test('network errors are not reported as authentication failures', async (t) => {
   const authenticator = withKey()
   const error = (await secure(t, authenticator.dial({ port: 1, host: '127.0.0.1' }))) as NodeJS.ErrnoException
   t.equal(error.code, 'ECONNREFUSED')
@@ -146,7 +146,7 @@ t.test('network errors have no explanation', async (t) => {
   t.equal(authenticator.explainError(Object.assign(new Error(), { code: 'EAI_AGAIN' }), false), undefined)
 })
 
-t.test('if the first address of a host refuses, the next one is dialled', async (t) => {
+t.test("tries a host's next address if the first refuses the connection", async (t) => {
   const { port, next } = await listen(t, withKey())
   const client = (await dialSecond(t, withKey(), port)) as TLSSocket
   t.equal(client.encrypted, true)

@@ -4,7 +4,7 @@ import { Keyring } from '../../../lib/net/auth/keyring.js'
 
 const secret = 'correct horse battery staple'
 
-t.test('the first key encrypts, and all keys are found by id', async (t) => {
+t.test('the first key is the primary one, and every key can be looked up by ID or identity', async (t) => {
   const ring = new Keyring([secret, 'another key of some length'], 'test')
   const other = new Keyring(['another key of some length'], 'test').first
   t.equal(ring.find(ring.first.id), ring.first)
@@ -14,7 +14,7 @@ t.test('the first key encrypts, and all keys are found by id', async (t) => {
   t.equal(ring.identified('__proto__'), undefined)
 })
 
-t.test('derived keys depend on key, cluster and purpose, and never change', async (t) => {
+t.test('derived keys depend on the key, cluster and purpose, and are stable across releases', async (t) => {
   const rings = [new Keyring([secret], 'test'), new Keyring([secret], 'other'), new Keyring([`${secret} `], 'test')]
   const derived = rings.flatMap(({ first: { id, datagrams, connections } }) => [
     id,
@@ -26,7 +26,7 @@ t.test('derived keys depend on key, cluster and purpose, and never change', asyn
   t.equal(new Keyring([secret], 'test').first.identity, pinnedIdentity)
 })
 
-t.test('keys that differ in quotes or line ends find each other', async (t) => {
+t.test('keys that differ only in quotes or line endings are compatible', async (t) => {
   const ringOf = (key: string): Keyring => new Keyring([key], 'test')
   const forms = [secret, `${secret}\n`, `${secret}\r`, `${secret}\r\n`, `"${secret}"`, `'${secret}'`, `"${secret}"\r`]
   for (const form of forms) {
@@ -43,7 +43,7 @@ t.test('keys that differ in quotes or line ends find each other', async (t) => {
   t.equal(ringOf(`"${short}"`).find(ringOf(short).first.id), undefined, 'removing quotes must not make a key too short')
 })
 
-t.test('replace removes the former keys', async (t) => {
+t.test('replace() removes the previous keys', async (t) => {
   const ring = new Keyring([secret], 'test')
   const { id } = ring.first
   ring.replace(['another key of some length'])
@@ -51,7 +51,7 @@ t.test('replace removes the former keys', async (t) => {
   t.not(ring.first.id, id)
 })
 
-t.test('printing a key reveals nothing', async (t) => {
+t.test('inspecting a key does not reveal the secret', async (t) => {
   const shown = inspect(new Keyring([secret], 'test').first, { depth: 9, showHidden: true })
   t.match(shown, /SecretKeyObject/)
   t.notMatch(shown, /correct|\d{20}/)

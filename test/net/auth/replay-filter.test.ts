@@ -2,7 +2,7 @@ import t from 'tap'
 import { ReplayFilter } from '../../../lib/net/auth/replay-filter.js'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 
-t.test('each number is accepted once, in any order, within the window', async (t) => {
+t.test('each sequence number within the window is accepted once, in any order', async (t) => {
   const random = seededRandom(Number(process.env['FC_SEED'] ?? 1))
   const filter = new ReplayFilter(1_000, 0)
   const came = new Set<number>()
@@ -25,7 +25,7 @@ t.test('each number is accepted once, in any order, within the window', async (t
   t.ok(taken > 10_000 && late > 1_000, `${taken} taken, ${late} late`)
 })
 
-t.test('numbers reach 2^32 - 1', async (t) => {
+t.test('supports sequence numbers up to 2^32 - 1', async (t) => {
   const filter = new ReplayFilter(1_000, 0)
   for (const number of [2 ** 32 - 1, 2 ** 32 - 2, 2 ** 31, 0]) {
     t.equal(filter.isNew('sender', number, 0), number > 2 ** 32 - 900, String(number))
@@ -41,7 +41,7 @@ t.test('senders do not affect each other', async (t) => {
   }
 })
 
-t.test('active senders are remembered, silent ones are forgotten after two periods', async (t) => {
+t.test('active senders are kept, and idle ones are evicted after two periods', async (t) => {
   const filter = new ReplayFilter(1_000, 0)
   t.ok(filter.isNew('quiet', 1, 0))
   t.ok(filter.isNew('loud', 1, 0))
@@ -53,7 +53,7 @@ t.test('active senders are remembered, silent ones are forgotten after two perio
   t.ok(filter.isNew('quiet', 1, 5_000))
 })
 
-t.test('the number of remembered senders is bounded', async (t) => {
+t.test('the number of tracked senders is bounded', async (t) => {
   const filter = new ReplayFilter(1_000, 0)
   for (let i = 0; i < 100_000; i++) filter.isNew(`sender ${i}`, 0, 0)
   t.ok(filter.senders > 32_768 && filter.senders <= 65_536, String(filter.senders))

@@ -14,7 +14,7 @@ function text(opened: ReturnType<Seal['open']>): string {
 
 const parts = [Buffer.from('one '), Buffer.from('two')]
 
-t.test('messages of any length are decrypted, and grow by a fixed size', async (t) => {
+t.test('messages of any length round-trip, with a fixed encryption overhead', async (t) => {
   const [a, b] = [sealOf([old]), sealOf([old])]
   t.equal(text(b.open(a.seal(parts))), 'one two')
   for (const length of [0, 1, 100, 1_360, 70_000]) {
@@ -25,7 +25,7 @@ t.test('messages of any length are decrypted, and grow by a fixed size', async (
   }
 })
 
-t.test('the message is not visible, and equal messages differ when encrypted', async (t) => {
+t.test('the ciphertext hides the message and differs for identical messages', async (t) => {
   const a = sealOf([old])
   const secret = Buffer.alloc(64, 'secret')
   const [one, two] = [a.seal([secret]), a.seal([secret])]
@@ -33,7 +33,7 @@ t.test('the message is not visible, and equal messages differ when encrypted', a
   t.notOk(one.subarray(18).equals(two.subarray(18)))
 })
 
-t.test('no nonce repeats', async (t) => {
+t.test('nonces never repeat', async (t) => {
   const seals = [sealOf([old]), sealOf([old]), sealOf([old])]
   const nonces = new Set<string>()
   for (let i = 0; i < 3_000; i++) nonces.add(seals[i % 3]!.seal(parts).toString('hex', 6, 18))
@@ -53,14 +53,14 @@ t.test('a changed, missing or added byte is detected', async (t) => {
   t.equal(text(b.open(sealed)), 'one two', 'the unchanged datagram is still accepted')
 })
 
-t.test('another key or cluster is reported as such, not as damage', async (t) => {
+t.test('a different key or cluster is reported as a mismatch, not as corruption', async (t) => {
   const sealed = sealOf([old]).seal(parts)
   t.match(text(sealOf([young]).open(sealed)), /another network key, or for another cluster/)
   t.match(text(sealOf([old], Date.now, 'other').open(sealed)), /another network key, or for another cluster/)
   t.match(text(sealOf([old]).open(Buffer.from('t plain as plain can be, and long enough to be sealed'))), /not sealed/)
 })
 
-t.test('peers one step apart in a key rotation understand each other', async (t) => {
+t.test("peers that are one step apart in a key rotation can decrypt each other's messages", async (t) => {
   const steps = [[old], [old, young], [young, old], [young]]
   for (const [i, keys] of steps.entries()) {
     for (const other of steps.slice(Math.max(0, i - 1), i + 2)) {
@@ -69,7 +69,7 @@ t.test('peers one step apart in a key rotation understand each other', async (t)
   }
 })
 
-t.test('a replayed datagram is refused', async (t) => {
+t.test('a replayed datagram is rejected', async (t) => {
   let now = 1_800_000_000_000
   const b = sealOf([old], () => now)
   const a = sealOf([old], () => now)
@@ -82,7 +82,7 @@ t.test('a replayed datagram is refused', async (t) => {
   for (const datagram of datagrams) t.match(text(b.open(datagram)), /replayed, or clocks differ: 31 s/)
 })
 
-t.test('a receiver that has just started refuses datagrams older than 30 s', async (t) => {
+t.test('a newly started receiver rejects datagrams older than 30 s', async (t) => {
   const then = 1_800_000_000_000
   const datagrams = [0, 10_000, 20_000].map((ms) => sealOf([old], () => then + ms).seal(parts))
   const fresh = sealOf([old], () => then + 45_000)
@@ -92,7 +92,7 @@ t.test('a receiver that has just started refuses datagrams older than 30 s', asy
   )
 })
 
-t.test('datagrams from a clock 30 s ahead are refused, too', async (t) => {
+t.test('datagrams from a clock that is more than 30 s ahead are rejected', async (t) => {
   const now = 1_800_000_000_000
   const b = sealOf([old], () => now)
   t.equal(text(b.open(sealOf([old], () => now + 29_000).seal(parts))), 'one two')

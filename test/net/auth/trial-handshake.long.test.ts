@@ -2,11 +2,15 @@ import t from 'tap'
 import { trialHandshake } from '../../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, noOpenssl } from '../../fixtures/issuer.js'
 
-t.test('a handshake refuses what the checks of the chain cannot see', { skip: noOpenssl }, async (t) => {
-  const root = authority('root')
-  const reasonFor = (extension: string) => trialHandshake(certificate(root, undefined, extension))
-  t.equal(await reasonFor(''), undefined)
-  t.type(await reasonFor('keyUsage=critical,keyCertSign'), 'string')
-  t.match(await reasonFor('1.2.3.4=critical,ASN1:NULL'), /critical extension/)
-  t.match(await reasonFor('extendedKeyUsage=serverAuth'), /purpose/i)
-})
+t.test(
+  'a trial handshake rejects certificates with a wrong usage or an unknown critical extension',
+  { skip: noOpenssl },
+  async (t) => {
+    const root = authority('root')
+    const reasonFor = (extension: string) => trialHandshake(certificate(root, undefined, extension))
+    t.equal(await reasonFor(''), undefined)
+    t.type(await reasonFor('keyUsage=critical,keyCertSign'), 'string')
+    t.match(await reasonFor('1.2.3.4=critical,ASN1:NULL'), /critical extension/)
+    t.match(await reasonFor('extendedKeyUsage=serverAuth'), /purpose/i)
+  },
+)

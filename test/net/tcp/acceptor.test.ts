@@ -80,7 +80,7 @@ async function closed(socket: Socket): Promise<void> {
   if (!socket.closed) await once(socket, 'close')
 }
 
-t.test('the peer protocol receives all bytes, in pieces of any size', async (t) => {
+t.test('the peer handler receives all bytes, however they are split', async (t) => {
   const { log, send } = await serve(t, {})
   const bytes = Buffer.concat([preamble, Buffer.from('hello')])
   await closed(await send(bytes))
@@ -95,7 +95,7 @@ t.test('the HTTP handler receives the first bytes, then the rest from the socket
   t.strictSame(log, ['http GET / HTTP/1.1\r\n', 'body \r\n'])
 })
 
-t.test('HTTP without a handler, TLS without a key, garbage and half a request are refused', async (t) => {
+t.test('rejects HTTP without a handler, TLS without a key, garbage and incomplete requests', async (t) => {
   const { log, send } = await serve(t, { helloTimeoutMs: 50 })
   for (const bytes of ['GET / HTTP/1.1\r\n', Uint8Array.of(0x16, 3, 1, 0), 'SSH-2.0', 'PO']) {
     await closed(await send(bytes))
@@ -103,7 +103,7 @@ t.test('HTTP without a handler, TLS without a key, garbage and half a request ar
   t.strictSame(log, ['speaks HTTP', 'uses TLS, but this peer has no key', 'not a peer', 'no hello within 50 ms'])
 })
 
-t.test('new silent connections evict the oldest', async (t) => {
+t.test('new silent connections evict the oldest ones', async (t) => {
   const { log, send } = await serve(t, { maxUnidentified: 3 })
   await Promise.all([1, 2, 3, 4, 5, 6].map(() => send(new Uint8Array(0))))
   await closed(await send(preamble))
@@ -111,13 +111,13 @@ t.test('new silent connections evict the oldest', async (t) => {
   t.equal(log.filter((line) => line.startsWith('slow')).length, 4)
 })
 
-t.test('silent connections are closed without a report', async (t) => {
+t.test('silent connections are closed without being reported as rejected', async (t) => {
   const { log, send } = await serve(t, { helloTimeoutMs: 100 })
   await Promise.all([closed(await send()), closed(await send())])
   t.strictSame(log, [])
 })
 
-t.test('close ends pending connections, and those that speak HTTP on request', async (t) => {
+t.test('close() closes unidentified connections, and closeHTTP() closes HTTP connections', async (t) => {
   const { acceptor, send } = await serve(t, {}, 'http')
   const silent = await send('GE')
   const http = await send('GET / HTTP/1.1\r\n')
@@ -137,7 +137,7 @@ t.test('a server that shares the port gets every connection that is not from a p
   t.strictSame(log, [...others.map((text) => `client ${text}`), peer])
 })
 
-t.test('clients of a server neither count against the limits for peers, nor are they closed by them', async (t) => {
+t.test("a shared server's clients neither count toward peer limits nor get closed by them", async (t) => {
   const { log, send } = await serve(t, { helloTimeoutMs: 60_000, maxUnidentified: 2, maxInbound: 2 }, 'server')
   const silent = await Promise.all(Array.from({ length: 20 }, () => send()))
   await closed(await send(preamble))
@@ -152,7 +152,7 @@ t.test('clients of a server neither count against the limits for peers, nor are 
   )
 })
 
-t.test('a server gets a silent connection after a while, and when the acceptor closes', async (t) => {
+t.test('a silent connection is passed to the server after helloMs, or when the acceptor closes', async (t) => {
   const quick = await serve(t, { helloTimeoutMs: 20 }, 'server')
   const [silent, half] = [await quick.send(), await quick.send('P')]
   await closed(half)

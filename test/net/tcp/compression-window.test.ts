@@ -37,7 +37,7 @@ async function connectReader(t: Test, port: number, instance: string, compress: 
   return { name, socket, decoder, frames, errors }
 }
 
-t.test('the window closes at its limit, and reopens with an acknowledgment', async (t) => {
+t.test('the window is full at its limit, and acknowledgments reopen it', async (t) => {
   const window = new CompressionWindow()
   window.sent(maxUnackedBytes - 1)
   t.notOk(window.isFull)
@@ -47,7 +47,7 @@ t.test('the window closes at its limit, and reopens with an acknowledgment', asy
   t.strictSame([window.acknowledged(), window.acknowledged(), window.acknowledged()], [false, true, false])
 })
 
-t.test("surplus acknowledgments don't enlarge the window", async (t) => {
+t.test("extra acknowledgments don't enlarge the window", async (t) => {
   const window = new CompressionWindow()
   window.acknowledged()
   window.sent(maxUnackedBytes)
@@ -63,7 +63,7 @@ t.test('the receiver carries the remainder over to the next acknowledgment', asy
   )
 })
 
-t.test('a sender waits for acknowledgments, and reports it if none arrives', async (t) => {
+t.test('a sender with a full window waits for acknowledgments, and reports if none arrive', async (t) => {
   const sender = await open(t, { pingAfterMs: 20, sweepIntervalMs: 10 })
   const reader = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(reader.name, [frame], true)
@@ -92,14 +92,14 @@ t.test('two peers can fill their windows at the same time', async (t) => {
   await until(() => a.transport.traffic.frameBytesOut === b.transport.traffic.frameBytesIn)
 })
 
-t.test('closing a transport still sends the frames that wait for the window', async (t) => {
+t.test('closing a transport still sends the frames that are waiting for the window', async (t) => {
   const [a, b] = await Promise.all([open(t), open(t)])
   a.transport.sendFrame(b.name, [frame], true)
   await a.transport.close(60_000)
   t.ok(frame.equals((await b.until('frame')).bytes))
 })
 
-t.test('a peer that takes over in the middle of a compressed frame receives all of it plain', async (t) => {
+t.test('if a peer without compression takes over mid-frame, it gets the whole frame uncompressed', async (t) => {
   const sender = await open(t)
   const first = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(first.name, [frame], true)

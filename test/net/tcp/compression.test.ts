@@ -35,7 +35,7 @@ function decoderOf(limitBytes = 1 << 20, allowsCompression = true) {
   return { received, decoder: Object.assign(decoder, { allowsCompression }) }
 }
 
-t.test('a connection is compressed if one end asks for it and neither forbids it', async (t) => {
+t.test('a connection is compressed if one side enables compression and neither disables it', async (t) => {
   const values = [false, undefined, true]
   t.strictSame(
     values.map((local) => values.map((remote) => negotiateCompression(local, remote))),
@@ -47,19 +47,19 @@ t.test('a connection is compressed if one end asks for it and neither forbids it
   )
 })
 
-t.test('chunks below 2 KiB are sent plain', async (t) => {
+t.test('chunks below 2 KiB are sent uncompressed', async (t) => {
   t.equal(compressed(Buffer.alloc(2_047)), undefined)
   t.strictSame(decompress(compressed(Buffer.alloc(2_048))!, maxChunkBytes), Buffer.alloc(2_048))
 })
 
-t.test('a chunk is compressed only if that saves an eighth', async (t) => {
+t.test('a chunk is compressed only if that saves at least an eighth of its size', async (t) => {
   const withZeros = (zeros: number): Buffer => Buffer.concat([noise(32_000 - zeros)], 32_000)
   t.equal(compressed(withZeros(0)), undefined)
   t.equal(compressed(withZeros(3_500)), undefined)
   t.ok(compressed(withZeros(4_500))!.length <= 28_000)
 })
 
-t.test('a payload is padded so that it expands at most eight times', async (t) => {
+t.test('a payload is padded to keep its compression ratio at or below 8:1', async (t) => {
   t.equal(compressed(Buffer.alloc(maxChunkBytes))?.length, maxChunkBytes / 8)
   t.equal(compressed(Buffer.alloc(8_001))?.length, 1_001)
 })
@@ -87,7 +87,7 @@ t.test('a truncated or corrupt payload is rejected', async (t) => {
   }
 })
 
-t.test('a frame with compressed and plain chunks is decoded from a stream cut anywhere', async () => {
+t.test('a frame with compressed and uncompressed chunks is decoded however the stream is split', async () => {
   const sources = [noise(2 * maxChunkBytes), Buffer.alloc(2 * maxChunkBytes), Buffer.from(logText(2 * maxChunkBytes))]
   const stretch = fc.tuple(fc.nat(2), fc.nat(2 * maxChunkBytes)).map(([i, bytes]) => sources[i]!.subarray(0, bytes))
   const frames = fc.array(stretch, { minLength: 1, maxLength: 3 }).map((stretches) => Buffer.concat(stretches))
@@ -114,14 +114,14 @@ t.test('a frame is compressed only if both the frame and the connection allow it
   }
 })
 
-t.test('the backlog counts plain bytes', async (t) => {
+t.test('the backlog is measured in uncompressed bytes', async (t) => {
   const queue = queueOf(Buffer.alloc(8_000))
   t.equal(queue.bytes, 8_004)
   t.match(queue.take(true), { bytes: 8_004, compressedBytes: 8_000, savedBytes: 7_000 })
   t.equal(queue.bytes, 0)
 })
 
-t.test('the rules for plain chunks apply after decompression', async (t) => {
+t.test('frame and chunk size limits apply to the decompressed data', async (t) => {
   const frame = Buffer.alloc(100_001)
   t.equal(decoderOf(100_001).decoder.push(wireOf(queueOf(frame))), undefined)
   t.match(decoderOf(100_000).decoder.push(wireOf(queueOf(frame))), { cause: 'size', reason: /^frame of more/ })

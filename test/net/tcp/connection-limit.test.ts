@@ -17,7 +17,7 @@ t.test('connections are limited per host and in total', async (t) => {
   t.equal(limit.acquire('10.0.0.5', notExpected), 'more than 5 connections')
 })
 
-t.test('a closed connection makes room for one other, however often it is released', async (t) => {
+t.test('releasing a connection frees exactly one slot, even if it is released twice', async (t) => {
   const limit = new ConnectionLimit(limits)
   for (let i = 0; i < 20; i++) {
     const permits = [acquire(limit, '10.0.0.1'), acquire(limit, '10.0.0.1')]
@@ -28,13 +28,13 @@ t.test('a closed connection makes room for one other, however often it is releas
   t.equal(limit.acquire('10.0.0.9', notExpected), 'more than 5 connections')
 })
 
-t.test('loopback has no limit of its own', async (t) => {
+t.test('loopback addresses are exempt from the per-host limit', async (t) => {
   const limit = new ConnectionLimit(limits)
   for (let i = 0; i < 5; i++) acquire(limit, i % 2 === 0 ? '127.0.0.1' : '::1').markIdentified()
   t.equal(limit.acquire('127.0.0.1', notExpected), 'more than 5 connections')
 })
 
-t.test('one connection too many without a hello evicts the oldest of them', async (t) => {
+t.test('exceeding the limit on unidentified connections evicts the oldest one', async (t) => {
   const limit = new ConnectionLimit({ ...limits, maxInbound: 100, maxUnidentified: 3 })
   const evicted: number[] = []
   const permits = [0, 1, 2, 3, 4].map((i) => {

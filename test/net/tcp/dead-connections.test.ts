@@ -22,7 +22,7 @@ async function pair(t: Test, host: string): Promise<[Socket, Socket]> {
 const skip = process.platform !== 'linux' && 'only Linux reports unacknowledged bytes'
 
 for (const host of ['127.0.0.1', '::1']) {
-  t.test(`reads unacknowledged bytes from the system: ${host}`, { skip }, async (t) => {
+  t.test(`reads a connection's unacknowledged bytes from the OS on ${host}`, { skip }, async (t) => {
     const [near, far] = await pair(t, host)
     t.strictSame((await readUnacknowledged())(near), { bytes: 0, retransmits: 0 })
     near.write(Buffer.alloc(20 << 20))
@@ -44,7 +44,7 @@ t.test('a closed connection has no unacknowledged bytes to report', async (t) =>
   t.equal((await readUnacknowledged())(near), undefined)
 })
 
-t.test('a connection is loaded while it has unread or unacknowledged bytes', { skip }, async (t) => {
+t.test('a connection\'s state is "loaded" while it has unread or unacknowledged bytes', { skip }, async (t) => {
   const [near, far] = await pair(t, '127.0.0.1')
   const stateOf = (socket: Socket) => readTcpStatesSync()?.(socket)
   t.equal(stateOf(far), 'empty')

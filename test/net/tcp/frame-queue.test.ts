@@ -26,14 +26,14 @@ t.test('an empty queue returns no batch', async (t) => {
   t.equal(new FrameQueue().take(), undefined)
 })
 
-t.test('small frames form one batch', async (t) => {
+t.test('small frames are combined into one batch', async (t) => {
   const queue = of(1, 2, 3)
   const batch = queue.take()
   t.match(batch, { bytes: 18, frames: 3, buffers: { length: 1 } })
   t.equal(queue.take(), undefined)
 })
 
-t.test('the size is exactly what will be written', async (t) => {
+t.test("the queue's byte and frame counts match exactly what is written", async (t) => {
   const [one, two, three] = [maxChunkBytes, 2 * maxChunkBytes, 3 * maxChunkBytes]
   for (const lengths of [[0], [1, 2], [one], [one + 1], [5, three, 7], [two, two + 9]]) {
     const queue = of(...lengths)
@@ -66,7 +66,7 @@ t.test('a small frame overtakes the remaining chunks of a bulk frame', async (t)
   t.strictSame(received([...batches, ...takeAll(queue)]), [9, 10 * maxChunkBytes])
 })
 
-t.test('many small frames form bounded batches, in order', async (t) => {
+t.test('many small frames are split into size-limited batches, in order', async (t) => {
   const lengths = Array.from({ length: 20_000 }, (_, i) => i % 97)
   const batches = takeAll(of(...lengths))
   t.ok(batches.length > 1)
@@ -74,7 +74,7 @@ t.test('many small frames form bounded batches, in order', async (t) => {
   t.strictSame(received(batches), lengths)
 })
 
-t.test('rewind restarts a partly sent bulk frame', async (t) => {
+t.test('rewind() restarts a partially sent bulk frame', async (t) => {
   const queue = of(3 * maxChunkBytes + 5)
   const { bytes } = queue
   queue.take()
@@ -85,7 +85,7 @@ t.test('rewind restarts a partly sent bulk frame', async (t) => {
   t.strictSame(received(takeAll(queue)), [3 * maxChunkBytes + 5])
 })
 
-t.test('moveTo appends all frames to another queue', async (t) => {
+t.test('moveTo() appends all frames to another queue', async (t) => {
   const queue = of(1, 2 * maxChunkBytes)
   const other = of(7, 8, 3 * maxChunkBytes)
   other.take()
@@ -96,28 +96,25 @@ t.test('moveTo appends all frames to another queue', async (t) => {
   t.strictSame(received(takeAll(queue)), [1, 2 * maxChunkBytes, 3 * maxChunkBytes])
 })
 
-t.test('clear returns the number of dropped frames', async (t) => {
+t.test('clear() returns the number of dropped frames', async (t) => {
   const queue = of(1, 2, 3 * maxChunkBytes)
   queue.take()
   t.equal(queue.clear(), 1)
   t.strictSame([queue.bytes, queue.frames, queue.take()], [0, 0, undefined])
 })
 
-t.test(
-  'a mark waits for the frames before it, although later ones overtake them and keep the queue full',
-  async (t) => {
-    const queue = new FrameQueue()
+t.test('mark() tracks only earlier frames, even if later ones overtake them and keep the queue full', async (t) => {
+  const queue = new FrameQueue()
+  queue.add([new Uint8Array(100_000)])
+  const waits = queue.mark()
+  const seen = [1, 2, 3].map(() => {
+    queue.add([new Uint8Array(60_000)])
     queue.add([new Uint8Array(100_000)])
-    const waits = queue.mark()
-    const seen = [1, 2, 3].map(() => {
-      queue.add([new Uint8Array(60_000)])
-      queue.add([new Uint8Array(100_000)])
-      queue.take()
-      return `${waits(true)} ${waits(false)}`
-    })
-    t.strictSame(seen, ['true true', 'true false', 'false false'])
-    const dropped = queue.mark()
-    queue.clear()
-    t.notOk(dropped(true))
-  },
-)
+    queue.take()
+    return `${waits(true)} ${waits(false)}`
+  })
+  t.strictSame(seen, ['true true', 'true false', 'false false'])
+  const dropped = queue.mark()
+  queue.clear()
+  t.notOk(dropped(true))
+})

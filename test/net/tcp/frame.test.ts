@@ -41,7 +41,7 @@ const frame = fc
   )
   .map(([length, fill]) => Buffer.alloc(length, fill))
 
-t.test('frames are decoded from a stream cut anywhere', async () => {
+t.test('frames are decoded however the stream is split', async () => {
   const lengths = fc.array(fc.integer({ min: 1, max: 90_000 }), { minLength: 1 })
   const bulk = (each: Uint8Array): boolean => each.length > maxChunkBytes
   // Small frames may overtake bulk frames, but order is preserved within each kind.
@@ -66,7 +66,7 @@ t.test('frames are decoded from a stream cut anywhere', async () => {
   )
 })
 
-t.test('frames are decoded from single bytes', async (t) => {
+t.test('frames are decoded when they arrive one byte at a time', async (t) => {
   const { frames, decoder } = decoderOf()
   const bytes = wire([small(Buffer.from('one')), small(), small(Buffer.from('th'), Buffer.from('ree'))])
   for (const byte of bytes) t.equal(decoder.push(Uint8Array.of(byte)), undefined)
@@ -74,7 +74,7 @@ t.test('frames are decoded from single bytes', async (t) => {
   t.equal(decoder.pending, false)
 })
 
-t.test('a truncated stream yields its complete frames and is pending', async () => {
+t.test('a truncated stream yields its complete frames and leaves the decoder pending', async () => {
   const bytes = wire([small(Buffer.from('first')), small(Buffer.from('second'))])
   holds(
     fc.property(fc.nat(bytes.length), (length) => {
@@ -90,7 +90,7 @@ t.test('a truncated stream yields its complete frames and is pending', async () 
   )
 })
 
-t.test('invalid bytes never throw, and memory stays proportional to them', async () => {
+t.test('invalid input never throws, and memory use stays proportional to its size', async () => {
   const headers = fc.oneof(fc.nat(0xffff_ffff), fc.constantFrom(3, 70_000, bulkBit + 9, 65_536)).map(header)
   const hostile = fc.array(fc.oneof(fc.uint8Array({ maxLength: 300 }), headers))
   holds(
@@ -108,7 +108,7 @@ t.test('invalid bytes never throw, and memory stays proportional to them', async
   )
 })
 
-t.test('an announced length allocates nothing until bytes arrive', async (t) => {
+t.test('a length header allocates nothing until the payload arrives', async (t) => {
   const { decoder } = decoderOf()
   t.equal(decoder.push(header(maxChunkBytes)), undefined)
   t.equal(decoder.heldBytes, 0)
@@ -117,7 +117,7 @@ t.test('an announced length allocates nothing until bytes arrive', async (t) => 
   t.ok(decoder.pending)
 })
 
-t.test('invalid lengths are refused before the payload arrives', async (t) => {
+t.test('invalid lengths are rejected before the payload arrives', async (t) => {
   const refusals: [number, RegExp][] = [
     [maxChunkBytes + 1, /chunk of 65537 bytes/],
     [0x3fff_ffff, /chunk of/],
@@ -136,7 +136,7 @@ t.test('invalid lengths are refused before the payload arrives', async (t) => {
   t.equal(decoderOf(100).decoder.push(header(100)), undefined)
 })
 
-t.test('a bulk frame is refused at the chunk that exceeds the limit', async (t) => {
+t.test('a bulk frame is rejected at the chunk that exceeds the limit', async (t) => {
   const { frames, decoder } = decoderOf(2 * maxChunkBytes)
   const chunk = Buffer.concat([header(bulkBit + moreBit + maxChunkBytes), Buffer.alloc(maxChunkBytes)])
   t.equal(decoder.push(chunk), undefined)
@@ -145,7 +145,7 @@ t.test('a bulk frame is refused at the chunk that exceeds the limit', async (t) 
   t.equal(frames.length, 0)
 })
 
-t.test('small frames come out between the chunks of a bulk frame', async (t) => {
+t.test('small frames are delivered between the chunks of a bulk frame', async (t) => {
   const { frames, decoder } = decoderOf()
   const piece = Buffer.alloc(maxChunkBytes, 1)
   const chunks = [
@@ -161,7 +161,7 @@ t.test('small frames come out between the chunks of a bulk frame', async (t) => 
   t.ok(frames[2]?.equals(Buffer.concat([piece, piece, Buffer.from('end')])))
 })
 
-t.test('a frame within one read is a view of it, a frame across two reads a copy', async (t) => {
+t.test('a frame within one read is not copied, but a frame that spans two reads is', async (t) => {
   const bytes = wire([small(Buffer.from('inside')), small(Buffer.from('across'))])
   const views: Uint8Array[] = []
   const decoder = new FrameDecoder(limitBytes, (frame) => views.push(frame))
@@ -175,7 +175,7 @@ t.test('a frame within one read is a view of it, a frame across two reads a copy
   )
 })
 
-t.test('large parts are not copied, small ones are joined in one buffer', async (t) => {
+t.test('large parts are not copied, and small ones are merged into one buffer', async (t) => {
   const large = Buffer.alloc(10_000)
   const [a, b, c, d] = ['a', 'b', 'c', 'd'].map((letter) => Buffer.from(letter)) as [Buffer, Buffer, Buffer, Buffer]
   const buffers = encodeChunks([small(a), small(b, large, c), small(d)])

@@ -14,7 +14,7 @@ const hello = {
 
 const frameOf = (bytes: Uint8Array): Uint8Array => bytes.subarray(preamble.length + 4)
 
-t.test('a hello is decoded after the preamble and its length', async (t) => {
+t.test('a hello follows the preamble and a length prefix, and round-trips', async (t) => {
   const bytes = Buffer.from(encodeHello(hello))
   t.ok(bytes.subarray(0, 8).equals(preamble))
   t.equal(bytes.readUInt32BE(8), bytes.length - 12)
@@ -22,7 +22,7 @@ t.test('a hello is decoded after the preamble and its length', async (t) => {
   t.equal(bytes.length, 8 + 4 + 17 + 9 + 10)
 })
 
-t.test('a truncated hello is refused, and additional fields are ignored', async (t) => {
+t.test('a truncated hello is rejected, and additional fields are ignored', async (t) => {
   const frame = frameOf(encodeHello(hello))
   for (let length = 0; length < frame.length; length++) {
     t.ok('cause' in decodeHello(frame.subarray(0, length)), `${length} bytes`)
@@ -30,7 +30,7 @@ t.test('a truncated hello is refused, and additional fields are ignored', async 
   t.strictSame(decodeHello(Buffer.concat([frame, Buffer.from('\x02x')])), hello)
 })
 
-t.test('the top bits of the serial carry the compress option, so the hello ends with the name', async (t) => {
+t.test("the compress option is encoded in the serial's top bits, so the name stays the last field", async (t) => {
   for (const [compress, word] of [
     [false, 0x3eed_beef],
     [undefined, 0xbeed_beef],
@@ -57,13 +57,13 @@ t.test('a byte after the name overrides the compress option, and an unknown valu
   }
 })
 
-t.test('another protocol version is reported', async (t) => {
+t.test('a different protocol version is rejected with both version numbers', async (t) => {
   const frame = Buffer.from(frameOf(encodeHello(hello)))
   frame[0] = 2
   t.strictSame(decodeHello(frame), { cause: 'cluster', reason: 'protocol version 2, not 1' })
 })
 
-t.test('a name that cannot be dialled or is not canonical is refused', async (t) => {
+t.test('a name that is not a canonical, connectable address is rejected', async (t) => {
   for (const name of ['', ':9000', 'localhost', '127.0.0.1:0', 'LOCALHOST:1', '[0::1]:1', 'a:1\0']) {
     t.match(
       decodeHello(frameOf(encodeHello({ ...hello, name }))),
@@ -73,7 +73,7 @@ t.test('a name that cannot be dialled or is not canonical is refused', async (t)
   }
 })
 
-t.test('invalid bytes never throw', async () => {
+t.test('invalid bytes are rejected without throwing', async () => {
   const bytes = fc.uint8Array({ maxLength: 80 })
   holds(fc.property(bytes, (rest) => 'cause' in decodeHello(Uint8Array.of(1, ...rest))))
 })

@@ -29,7 +29,7 @@ function limited() {
   return { time, readUntilPaused }
 }
 
-t.test('connections share the time of a turn, and each is read once at least', async (t) => {
+t.test('connections share one time budget per event loop iteration, but each is read at least once', async (t) => {
   const { readUntilPaused } = limited()
   const sockets = [new FakeSocket(), new FakeSocket()]
   t.same(sockets.map(readUntilPaused), [5, 1])
@@ -37,7 +37,7 @@ t.test('connections share the time of a turn, and each is read once at least', a
   t.same(sockets.map(readUntilPaused), [5, 1])
 })
 
-t.test('input gets more time while other work makes the turns long', async (t) => {
+t.test('the time budget grows while other work makes event loop iterations long', async (t) => {
   const { time, readUntilPaused } = limited()
   const socket = new FakeSocket()
   readUntilPaused(socket)
@@ -50,14 +50,14 @@ t.test('input gets more time while other work makes the turns long', async (t) =
   t.same(reads, [5, 50, 50, 5])
 })
 
-t.test('a read that outlasts the time returns its rest to the socket', async (t) => {
+t.test('a read that exceeds the time budget returns its unprocessed bytes to the socket', async (t) => {
   let now = 0
   const [socket, bytes, handled] = [new FakeSocket(), randomBytes(64 << 10), [] as Buffer[]]
   new InputLimit(5, () => now).run(socket, bytes, (piece) => ((now = 3 * handled.push(piece)), 0))
   t.same([handled.length, Buffer.concat([...handled, ...socket.returned]).equals(bytes)], [2, true])
 })
 
-t.test('after a read that took far too long, timers run before the rest is read', async (t) => {
+t.test('after a read far over the time budget, timers run before the socket resumes', async (t) => {
   let now = 0
   const socket = new FakeSocket()
   new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 25), 0))
@@ -67,7 +67,7 @@ t.test('after a read that took far too long, timers run before the rest is read'
   t.notOk(socket.isPaused, 'at the end of the next')
 })
 
-t.test('a compressed read pauses after each decompressed piece, and its listeners use up the time', async (t) => {
+t.test('a compressed read pauses after each piece, and its listeners count toward the time budget', async (t) => {
   let now = 0
   const [limit, socket] = [new InputLimit(5, () => now), new FakeSocket()]
   function expand(piece: Buffer): number {
@@ -90,7 +90,7 @@ t.test('a compressed read pauses after each decompressed piece, and its listener
   t.notOk(socket.isPaused)
 })
 
-t.test('uncompressed input on a compressed connection still gets a whole piece when the time is used up', async (t) => {
+t.test('uncompressed input on a compressed connection gets a full piece even when over budget', async (t) => {
   let now = 0
   const socket = new FakeSocket()
   new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 10), 0), 8)
@@ -131,12 +131,12 @@ for (const [name, options] of Object.entries({
   TCP: () => ({}),
   TLS: () => ({ security: new Keyring(['a key that nobody knows'], 'test') }),
 })) {
-  t.test(`a flood over ${name} is handled in many turns`, async (t) => {
+  t.test(`a flood over ${name} is spread across many event loop iterations`, async (t) => {
     t.ok((await flood(t, options)) <= 200)
   })
 }
 
-t.test('after a stall, the connections from before it are not limited', async (t) => {
+t.test('after a stall, existing connections are read without the input limit', async (t) => {
   const run = stub(InputLimit.prototype, 'run').callThrough()
   t.teardown(() => run.restore())
   await flood(t, () => ({}), true)

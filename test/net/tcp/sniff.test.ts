@@ -15,7 +15,7 @@ t.test('detects the protocol from the first bytes', async (t) => {
   }
 })
 
-t.test('needs more bytes while several protocols are possible, but never more than eight', async (t) => {
+t.test('waits for more bytes while the protocol is ambiguous, but never needs more than eight', async (t) => {
   t.equal(sniff(new Uint8Array(0)), undefined)
   for (const whole of [preamble, Buffer.from('GET '), Buffer.from('CONNECT '), Uint8Array.of(0x16, 3)]) {
     for (let length = 1; length < whole.length; length++) t.equal(sniff(whole.subarray(0, length)), undefined)
@@ -24,7 +24,7 @@ t.test('needs more bytes while several protocols are possible, but never more th
   for (let first = 0; first < 256; first++) t.not(sniff(new Uint8Array(8).fill(first)), undefined)
 })
 
-t.test('gives a server that shares the port all that is not from a peer', async (t) => {
+t.test('on a shared port, everything that is not from a peer goes to the server', async (t) => {
   const verdicts = [true, false, undefined]
   for (const verdict of verdicts) {
     const sniffed = (bytes: Uint8Array) => sniffShared(bytes, () => verdict)

@@ -43,7 +43,7 @@ t.test('a client that violates the protocol is disconnected, without affecting o
   t.strictSame(await two.before('end'), [])
 })
 
-t.test('messages are received from single bytes and from joined writes', async (t) => {
+t.test('parses messages that arrive byte by byte or several in one write', async (t) => {
   const server = await serve(t, { A: {} })
   const two = await on(t, server, 'A')
   const raw = await new RawConnection(t, server, 'A').hello('A')
@@ -66,7 +66,7 @@ t.test('messages are received from single bytes and from joined writes', async (
   await until(() => acknowledged().reduce((sum, count) => sum + count, 0) === 4)
 })
 
-long('a stalled agent delays others only briefly, and learns how much it missed', async (t) => {
+long('a stalled agent delays others only briefly, and is told how many messages it missed', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const stalled = await new RawConnection(t, server, 'A').hello('A')

@@ -8,7 +8,7 @@ import { encodeHandshake, frameKinds } from '../../../lib/netcluster/packet.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
 
-t.test('agents of a channel receive the messages of each other once, and their own in memory', async (t) => {
+t.test("agents on a channel receive each other's messages once, and their own without the server", async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('log', { text: 'TESTE' })
@@ -20,7 +20,7 @@ t.test('agents of a channel receive the messages of each other once, and their o
   t.strictSame(await one.before('back'), ['A:log', 'A:end'], 'its own message does not return from the server')
 })
 
-t.test('patterns match the whole name of an event', async (t) => {
+t.test('patterns must match the entire event name', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const heard: string[] = []
@@ -32,7 +32,7 @@ t.test('patterns match the whole name of an event', async (t) => {
   t.strictSame(heard, ['lo.*', 'log', '.*', '.*'])
 })
 
-t.test('once listeners are called once, and removeListener removes a single listener', async (t) => {
+t.test('once() listeners fire once, and removeListener() removes only the given listener', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const heard: string[] = []
@@ -47,7 +47,7 @@ t.test('once listeners are called once, and removeListener removes a single list
   t.strictSame(heard, ['once', 'first', 'third', 'first', 'third'])
 })
 
-t.test('a thousand small messages and large ones arrive whole and in order', async (t) => {
+t.test('1,000 small messages and multi-megabyte ones arrive intact and in order', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const large = 'x'.repeat(1_000_000)
@@ -64,7 +64,7 @@ t.test('a thousand small messages and large ones arrive whole and in order', asy
   t.ok(Buffer.alloc(3_000_000, 7).equals(two.packets[1_001]?.data as Buffer))
 })
 
-t.test('the data of an event with a long name arrives', async (t) => {
+t.test('delivers the data of an event with a long name', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const values = [{ a: 1 }, 'short', 'x'.repeat(100), '語'.repeat(4_096)]
@@ -77,7 +77,7 @@ t.test('the data of an event with a long name arrives', async (t) => {
   )
 })
 
-t.test('connect calls back once connected, or with the error', async (t) => {
+t.test('connect() calls back once it is connected, or with an error', async (t) => {
   const server = await serve(t, { A: {} })
   const agent = new NCAgent({ socketdir: server.socketdir })
   t.teardown(() => agent.disconnect())
@@ -106,7 +106,7 @@ t.test('connect calls back once connected, or with the error', async (t) => {
   await other.disconnect()
 })
 
-t.test('messages wait for the connection, and are refused after disconnect', async (t) => {
+t.test('buffers messages while connecting, and rejects them after disconnect()', async (t) => {
   const server = await serve(t, { A: {} })
   const two = await on(t, server, 'A')
   const agent = new NCAgent({ socketdir: server.socketdir })
@@ -127,7 +127,7 @@ t.test('messages wait for the connection, and are refused after disconnect', asy
   await agent.disconnect()
 })
 
-t.test('disconnect cancels a pending connect', async (t) => {
+t.test('disconnect() cancels a pending connect()', async (t) => {
   const server = await serve(t, { A: {} })
   const agent = new NCAgent({ socketdir: server.socketdir })
   const connected = agent.connect('A')
@@ -138,7 +138,7 @@ t.test('disconnect cancels a pending connect', async (t) => {
   t.match(undelivered, [{ event: 'never', data: 1 }])
 })
 
-t.test('an invalid message is refused and reaches no listener', async (t) => {
+t.test('rejects an invalid message without calling any listener', async (t) => {
   const server = await serve(t, { A: {} })
   const one = await on(t, server, 'A', { maxBufferBytes: 100_000 })
   t.throws(() => one.agent.emit(''), { code: 'ERR_KEY' })
@@ -152,7 +152,7 @@ t.test('an invalid message is refused and reaches no listener', async (t) => {
   t.throws(() => new NCAgent({ sokcetdir: '/tmp' } as never), { code: 'ERR_OPTION', message: /option sokcetdir/ })
 })
 
-t.test('emit returns false for a large backlog, and drain follows', async (t) => {
+t.test('emit() returns false under backpressure, and drain fires when the backlog clears', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   let waited = 0
@@ -166,7 +166,7 @@ t.test('emit returns false for a large backlog, and drain follows', async (t) =>
   t.ok(waited > 0, `waited ${waited} times`)
 })
 
-t.test('an exception in a listener is reported, and others are called', async (t) => {
+t.test('reports an exception in a listener and keeps delivering messages', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const errors: string[] = []
@@ -180,7 +180,7 @@ t.test('an exception in a listener is reported, and others are called', async (t
   t.strictSame(errors, ['of a listener'])
 })
 
-t.test('after a restart, waiting messages are sent once the other agents can reconnect', async (t) => {
+t.test('after a server restart, sends buffered messages once other agents have had time to reconnect', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: 'B' }, B: {} })
   const { config } = server
   const [{ agent }, listener] = [await on(t, server, 'A'), await on(t, server, 'B')]
@@ -197,7 +197,7 @@ t.test('after a restart, waiting messages are sent once the other agents can rec
   t.strictSame(await listener.before('end'), ['A:meanwhile'])
 })
 
-t.test('an orderly restart loses no message, also of an agent that disconnects meanwhile', async (t) => {
+t.test('a graceful server restart loses no messages, even from an agent that disconnects meanwhile', async (t) => {
   const server = await serve(t, { A: {} })
   const [{ agent }, listener] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const undelivered: NCPacket[] = []
@@ -212,7 +212,7 @@ t.test('an orderly restart loses no message, also of an agent that disconnects m
   t.strictSame(await listener.before('end'), ['A:taken', 'A:in the socket'])
 })
 
-t.test('a connection that is lost with a full buffer causes drain, and a warning without a listener', async (t) => {
+t.test('losing the connection with a full buffer emits drain, and warns about undelivered messages', async (t) => {
   const socketdir = await socketFolder(t)
   const dying = createServer((socket) =>
     socket.once('data', () => {
@@ -231,7 +231,7 @@ t.test('a connection that is lost with a full buffer causes drain, and a warning
   t.match(warnings, [/^1 messages on channel A may not have arrived; listen for the undelivered event/])
 })
 
-t.test('a failed connection causes a warning only if the callback takes no error', async (t) => {
+t.test('warns about a failed connection only if the callback has no error parameter', async (t) => {
   const agent = new NCAgent({ socketdir: (await serve(t, { A: {} })).socketdir })
   t.strictSame(await warningsOf(() => agent.connect('B', (error) => error)), [])
   t.match(await warningsOf(() => agent.connect('B', () => undefined)), [

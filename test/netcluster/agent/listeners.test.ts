@@ -10,7 +10,7 @@ function fail(error: unknown): void {
   throw error
 }
 
-t.test('listeners are called in the order of their registration', async (t) => {
+t.test('calls listeners in registration order', async (t) => {
   const listeners = new PatternListeners()
   const calls: string[] = []
   listeners.add('.*', ({ event }) => calls.push(`all ${event}`))
@@ -21,7 +21,7 @@ t.test('listeners are called in the order of their registration', async (t) => {
   t.strictSame(calls, ['all log', 'log log', 'all other'])
 })
 
-t.test('a once listener is called once, even if it causes the same event', async (t) => {
+t.test('calls a once listener only once, even if it triggers the same event', async (t) => {
   const listeners = new PatternListeners()
   let calls = 0
   listeners.add(
@@ -37,7 +37,7 @@ t.test('a once listener is called once, even if it causes the same event', async
   t.notOk(listeners.has('log'))
 })
 
-t.test('remove affects only that listener, and ignores unknown ones', async (t) => {
+t.test('remove() removes only the given listener, and ignores unknown ones', async (t) => {
   const listeners = new PatternListeners()
   const calls: number[] = []
   const [first, second, third] = [1, 2, 3].map((n) => () => calls.push(n))
@@ -75,13 +75,13 @@ t.test('an exception in a listener does not affect others', async (t) => {
   t.match(failed, [{ message: 'thrown' }, { message: 'rejected' }])
 })
 
-t.test('invalid patterns and listeners are refused', async (t) => {
+t.test('rejects invalid patterns and listeners', async (t) => {
   t.throws(() => new PatternListeners().add('(', () => 1), { code: 'ERR_KEY' })
   const message = 'listener must be a function, got 7'
   t.throws(() => new PatternListeners().add('log', 7 as never), { code: 'ERR_OPTION', message })
 })
 
-t.test('more event names than the cache holds are still matched', async (t) => {
+t.test('still matches when there are more event names than fit in the cache', async (t) => {
   const listeners = new PatternListeners()
   let calls = 0
   listeners.add('e[0-9]+', () => calls++)
@@ -89,7 +89,7 @@ t.test('more event names than the cache holds are still matched', async (t) => {
   t.equal(calls, 5_000)
 })
 
-t.test('a RegExp matches as its test does, every time, and an equal one removes it', async (t) => {
+t.test('a RegExp matches like test() without keeping state, and an equal RegExp removes it', async (t) => {
   const listeners = new PatternListeners()
   const heard: string[] = []
   const listener = ({ event }: { event: string }): unknown => heard.push(event)

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import t from 'tap'
 import { on, serve } from '../fixtures/channels.js'
 
-t.test('an agent whose server stays away warns', async (t) => {
+t.test('an agent warns if its server stays unavailable', async (t) => {
   const server = await serve(t, { A: {} })
   await on(t, server, 'A')
   const warned = once(process, 'warning')

@@ -4,11 +4,11 @@ import { BeaconCodec } from '../../../lib/netcluster/server/beacon.js'
 const beacon = { cluster: 'blue', port: 9_000, session: 'one' }
 const key = 'a key of some length'
 
-t.test('a beacon without a key is plain text', async (t) => {
+t.test('encodes and decodes a beacon without a key', async (t) => {
   t.strictSame(new BeaconCodec(undefined).decode(new BeaconCodec(undefined).encode(beacon)), beacon)
 })
 
-t.test('the first key encrypts, and all keys decrypt', async (t) => {
+t.test('encrypts with the first key, and decrypts with any key', async (t) => {
   const encrypted = new BeaconCodec([key, 'another']).encode(beacon)
   t.strictSame(new BeaconCodec(['another', key]).decode(encrypted), beacon)
   t.strictSame(new BeaconCodec(key).decode(encrypted), beacon)
@@ -16,7 +16,7 @@ t.test('the first key encrypts, and all keys decrypt', async (t) => {
   t.notSame(new BeaconCodec(key).encode(beacon), encrypted, 'a random nonce')
 })
 
-t.test('a beacon is ignored without the right key, and a plain one with any key', async (t) => {
+t.test('ignores a beacon with the wrong key, and an unencrypted one if a key is set', async (t) => {
   const encrypted = new BeaconCodec(key).encode(beacon)
   const plain = new BeaconCodec(undefined).encode(beacon)
   t.equal(new BeaconCodec('another').decode(encrypted), undefined)
@@ -24,7 +24,7 @@ t.test('a beacon is ignored without the right key, and a plain one with any key'
   t.equal(new BeaconCodec(key).decode(plain), undefined)
 })
 
-t.test('a changed bit or a missing byte is detected', async (t) => {
+t.test('detects a flipped bit or a truncated beacon', async (t) => {
   const encrypted = new BeaconCodec(key).encode(beacon)
   for (let i = 0; i < encrypted.length; i++) {
     const changed = Buffer.from(encrypted)

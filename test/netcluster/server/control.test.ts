@@ -11,7 +11,7 @@ function ask({ agent }: TestAgent, request: string, data?: unknown): Promise<unk
   })
 }
 
-t.test('showconfig returns the active configuration without its key', async (t) => {
+t.test('showconfig returns the active configuration without the network key', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' } })
   const control = await on(t, server, 'control')
   t.strictSame(await ask(control, 'showconfig', ''), server.config)
@@ -41,7 +41,7 @@ t.test('showchannel and showclient return the connected agents and their state',
   t.strictSame(await left(), [one.agent.uuid])
 })
 
-t.test('invalid requests are answered with an error', async (t) => {
+t.test('responds to invalid requests with an error', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const none = { code: 'ERR_OPTION', error: /does not exist/ }
@@ -57,7 +57,7 @@ t.test('invalid requests are answered with an error', async (t) => {
   t.match(await ask(control, 'showconfig'), { channels: { A: {} } }, 'later requests are served')
 })
 
-t.test('reloadconfig applies another configuration', async (t) => {
+t.test('reloadconfig applies a new configuration', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const config = { ...server.config, channels: { control: {}, B: {} } }
@@ -66,7 +66,7 @@ t.test('reloadconfig applies another configuration', async (t) => {
   t.strictSame(await ask(control, 'showchannel', 'B'), [])
 })
 
-t.test('the response goes to the requesting agent alone', async (t) => {
+t.test('sends the response only to the agent that made the request', async (t) => {
   const server = await serve(t, {})
   const [one, two] = [await on(t, server, 'control'), await on(t, server, 'control')]
   await ask(one, 'showchannel', 'control')
@@ -74,7 +74,7 @@ t.test('the response goes to the requesting agent alone', async (t) => {
   t.strictSame(await two.before('end'), ['control:nc-control-showchannel'])
 })
 
-t.test('requests are not answered without startcontrol', async (t) => {
+t.test("doesn't respond to requests if startcontrol is false", async (t) => {
   const server = await serve(t, {}, { startcontrol: false })
   const [one, two] = [await on(t, server, 'control'), await on(t, server, 'control')]
   one.agent.emit('nc-control-showconfig')

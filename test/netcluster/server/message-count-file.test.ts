@@ -7,7 +7,7 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const options = { skip: isWindows && 'Windows has no tally' }
 
-t.test('the last count can be taken once, without a close', options, async (t) => {
+t.test("the last count written can be read exactly once, even if the writer wasn't closed", options, async (t) => {
   const folder = await socketFolder(t)
   const written = new MessageCountFile(folder, 'a')
   t.teardown(() => written.close({ isNeeded: true }))
@@ -18,13 +18,13 @@ t.test('the last count can be taken once, without a close', options, async (t) =
   )
 })
 
-t.test('a folder that cannot be written causes one warning', options, async (t) => {
+t.test("warns once if the directory isn't writable", options, async (t) => {
   const tally = new MessageCountFile(`${await socketFolder(t)}/missing`, 'a')
   const warnings = await warningsOf(() => [1, 2].forEach((count) => tally.write(count)))
   t.match(warnings, { length: 1, 0: /cannot write to socketdir/ })
 })
 
-t.test('a stop leaves no tally of an agent that has all its messages', options, async (t) => {
+t.test('shutdown leaves no tally file for an agent that received all its messages', options, async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('large', Buffer.alloc(4 << 20))

@@ -37,7 +37,7 @@ async function connected(from: TestAgent, to: TestAgent): Promise<void> {
   to.packets.length = 0
 }
 
-t.test('without a list of interfaces, a server starts on loopback and warns', async (t) => {
+t.test("starts on loopback and warns if network interfaces can't be listed", async (t) => {
   withoutInterfaces(t)
   const warnings = await warningsOf(async () => {
     const server = await serve(t, channels, { connecttonet: true, port: await freePorts(1), addr: '239.255.44.54' })
@@ -46,7 +46,7 @@ t.test('without a list of interfaces, a server starts on loopback and warns', as
   t.match(warnings, [/cannot list .* listens on 127\.0\.0\.1: set listen/])
 })
 
-t.test('messages reach other servers once, by the rules of their channel, and never return', async (t) => {
+t.test("messages reach other servers once, follow their channel's rules and never loop back", async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const three = await inNetwork(t, { seeds: [one.address ?? '', two.address ?? ''] })
@@ -87,7 +87,7 @@ function isOurs(event: string): boolean {
   return !/^(ping|ready|fence)/.test(event)
 }
 
-t.test('servers find each other by multicast', async (t) => {
+t.test('servers discover each other by multicast', async (t) => {
   const port = await freePorts(1)
   const one = await inNetwork(t, { port })
   const warned = new Promise<Error>((resolve) => one.once('error', resolve))
@@ -108,7 +108,7 @@ t.test('servers find each other by multicast', async (t) => {
   )
 })
 
-t.test('agents do not receive messages from before their server started', async (t) => {
+t.test("agents don't receive messages sent before their server started", async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, first] = [await on(t, one, 'A'), await on(t, two, 'A')]
@@ -122,7 +122,7 @@ t.test('agents do not receive messages from before their server started', async 
   t.strictSame(await second.before('new'), [])
 })
 
-t.test('start waits for the server of a seed, so that no later message is missed', async (t) => {
+t.test("start() waits for the seed's server, so that no later message is missed", async (t) => {
   const one = await inNetwork(t)
   const A = await on(t, one, 'A')
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
@@ -133,7 +133,7 @@ t.test('start waits for the server of a seed, so that no later message is missed
   t.ok(await A.before('back'))
 })
 
-long('messages of up to 8 MiB reach other servers', async (t) => {
+long('multi-megabyte messages reach other servers', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B] = [await on(t, one, 'A'), await on(t, two, 'A')]
@@ -144,7 +144,7 @@ long('messages of up to 8 MiB reach other servers', async (t) => {
   t.equal(String(B.packets[0]?.data).length, 1_000_000)
 })
 
-t.test('invalid messages from a peer are ignored, and cannot reach control', async (t) => {
+t.test('ignores invalid messages from a peer, and never forwards them to the control channel', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B, control] = [await on(t, one, 'A'), await on(t, two, 'A'), await on(t, two, 'control')]
@@ -178,7 +178,7 @@ t.test('invalid messages from a peer are ignored, and cannot reach control', asy
   await B.before('end')
 })
 
-t.test('only servers with a common key connect', async (t) => {
+t.test('only servers that share a network key can connect', async (t) => {
   const port = await freePorts(1)
   const [key, other] = ['a key of sixteen characters', 'another of sixteen characters']
   const one = await inNetwork(t, { port, network: key })
@@ -196,11 +196,11 @@ t.test('only servers with a common key connect', async (t) => {
   )
 })
 
-t.test('an invalid key is refused', async (t) => {
+t.test('rejects an invalid network key', async (t) => {
   await t.rejects(inNetwork(t, { network: 'short' }), { code: 'ERR_OPTION', message: /network/ })
 })
 
-t.test('reload changes the network, and keeps the old one if that fails', async (t) => {
+t.test('reload() applies new network settings, and keeps the old ones if it fails', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B] = [await on(t, one, 'A'), await on(t, two, 'A')]
@@ -226,7 +226,7 @@ function interceptSay(t: Test, name: string, intercept: () => boolean): void {
   }
 }
 
-t.test('a server reports the number of messages that it missed, not of their batches', async (t) => {
+t.test('a server reports how many messages it missed, rather than how many batches', async (t) => {
   const one = await inNetwork(t)
   const A = await on(t, one, 'A')
   A.agent.emit('before the other server')
@@ -245,7 +245,7 @@ t.test('a server reports the number of messages that it missed, not of their bat
   t.strictSame(reports, [`missed 1000 messages from the server ${one.address}`])
 })
 
-t.test('an overloaded server repeats its welcome, and reports the messages that it could not send', async (t) => {
+t.test("an overloaded server retries its welcome, and reports the messages it couldn't send", async (t) => {
   const one = await inNetwork(t)
   const reports: string[] = []
   one.on('error', ({ message }) => reports.push(message))

@@ -26,7 +26,7 @@ async function heardBy(
   return heard
 }
 
-t.test('messages are routed by the rules of their own channel', async (t) => {
+t.test('routes messages by the rules of the channel they were sent on', async (t) => {
   const server = await serve(t, {
     A: { propagatetochannels: '.*' },
     B: { propagatetochannels: '^A$' },
@@ -45,7 +45,7 @@ t.test('messages are routed by the rules of their own channel', async (t) => {
   t.strictSame(await heardBy(t, server, control), ['D:log'], 'only a pattern with the word control reaches it')
 })
 
-t.test('a message from another channel is never a request', async (t) => {
+t.test('never treats a message forwarded from another channel as a control request', async (t) => {
   const server = await serve(t, { D: { propagatetochannels: 'control' } })
   const [D, control] = [await on(t, server, 'D'), await on(t, server, 'control')]
   const config = server.config
@@ -54,7 +54,7 @@ t.test('a message from another channel is never a request', async (t) => {
   t.equal(server.config, config)
 })
 
-t.test('sockets are accessible to this user alone, and removed by stop', { skip: isWindows }, async (t) => {
+t.test('only the owner can access the sockets, and stop() removes them', { skip: isWindows }, async (t) => {
   const server = await serve(t, { A: {} })
   const path = socketPath(server.socketdir, 'A')
   t.equal((await stat(path)).mode & 0o777, 0o600)
@@ -65,7 +65,7 @@ t.test('sockets are accessible to this user alone, and removed by stop', { skip:
   t.ok((await stat(path)).isSocket())
 })
 
-t.test('a second server in the same folder is refused, without affecting the first', async (t) => {
+t.test('rejects a second server in the same directory without affecting the first', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const second = new NCServer()
@@ -79,7 +79,7 @@ t.test('a second server in the same folder is refused, without affecting the fir
   await two.before('log')
 })
 
-t.test('of several servers that start together, one gets the folder', async (t) => {
+t.test('only one of several servers that start concurrently in the same directory succeeds', async (t) => {
   const socketdir = await socketFolder(t)
   const servers = Array.from({ length: 5 }, () => {
     const server = new NCServer()
@@ -91,7 +91,7 @@ t.test('of several servers that start together, one gets the folder', async (t) 
   t.strictSame(started.map(({ status }) => status).sort(), ['fulfilled', ...Array<string>(4).fill('rejected')])
 })
 
-t.test('start refuses an invalid configuration', async (t) => {
+t.test('start() rejects an invalid configuration', async (t) => {
   const server = new NCServer()
   server.config = { channels: { A: {} } }
   await t.rejects(server.start(), { code: 'ERR_OPTION', message: /includes control/ })
@@ -99,7 +99,7 @@ t.test('start refuses an invalid configuration', async (t) => {
   await server.stop()
 })
 
-t.test('reload opens new channels, closes removed ones, and changes the rules of others', async (t) => {
+t.test('reload() opens new channels, closes removed ones and updates the rules of the rest', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' }, B: {}, gone: {} })
   const [A, B, gone] = [await on(t, server, 'A'), await on(t, server, 'B'), await on(t, server, 'gone')]
   const closed = once(gone.agent.events, 'disconnect')
@@ -137,7 +137,7 @@ t.test('a failed reload changes nothing', async (t) => {
   t.strictSame(await heardBy(t, server, B, speaker), ['A:log'])
 })
 
-t.test('channels may have any name', async (t) => {
+t.test('channel names can contain special characters', async (t) => {
   const names = ['..', '.', 'a/b', '__proto__', 'ü ö', '*', 'constructor']
   const server = await serve(t, Object.fromEntries(names.map((name) => [name, {}])))
   const channels: Record<string, object> = JSON.parse('{"control":{},"__proto__":{}}') as Record<string, object>

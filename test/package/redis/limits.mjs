@@ -124,7 +124,7 @@ compare('the example for rate-limiter-flexible begins a new window under steady 
   return until(t, async () => (await limiter.penalty('anna')).isFirstInDuration)
 })
 
-void test('two servers of the example share their limit', { timeout: 120_000 }, async (t) => {
+void test('two instances of the example server share one rate limit', { timeout: 120_000 }, async (t) => {
   const urls = await inTurn([0, 1], async () => {
     const server = spawn(process.execPath, ['server.js', '0'], { stdio: ['ignore', 'pipe', 'inherit'] })
     t.after(() => server.kill())

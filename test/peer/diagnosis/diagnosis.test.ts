@@ -83,7 +83,7 @@ function member(
   return { log, transport, peer: world.peer(port, seeds, { logger: log, transport, ...options }).start() }
 }
 
-t.test('a cluster that starts, loses datagrams, deploys and stops logs only its founding', async (t) => {
+t.test('startup, packet loss, a rolling deploy and shutdown log only that the cluster was founded', async (t) => {
   const { log, sim, peer } = await simulated(6, {}, 0.05)
   await sim.run(30_000)
   for (let i = 0; i < 6; i++) {
@@ -99,7 +99,7 @@ t.test('a cluster that starts, loses datagrams, deploys and stops logs only its 
   t.match([log.foundings.length, ...log.foundings], [1, /has founded a cluster: no peer holds an earlier state/])
 })
 
-t.test('a peer reports seeds that do not answer, until one does', async (t) => {
+t.test('a peer reports unresponsive seeds until one of them responds', async (t) => {
   const world = new World()
   const { log } = member(world, 9_001, [':9000'])
   const unknown = member(world, 9_002, ['app.internal:9000'])
@@ -120,7 +120,7 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   await world.stop()
 })
 
-t.test('a silent seed is named as it was given, and DNS is blamed only for a name that was looked up', async (t) => {
+t.test('an unresponsive seed is reported as configured, and DNS is blamed only if a lookup failed', async (t) => {
   const world = new World()
   const local = member(world, 9_001, ['localhost:9000'])
   const named = member(world, 9_002, ['app.internal:9000', 'typo.internal:9000'])
@@ -131,7 +131,7 @@ t.test('a silent seed is named as it was given, and DNS is blamed only for a nam
   await world.stop()
 })
 
-t.test('a simulated peer prints no warning about its seeds', async (t) => {
+t.test('a simulated peer emits no process warning about its seeds', async (t) => {
   const world = new World()
   // With HTTP enabled, the peer checks for problems even without a logger.
   const peer = world.peer(9_001, [':9000'], { http: true }).start()
@@ -140,7 +140,7 @@ t.test('a simulated peer prints no warning about its seeds', async (t) => {
   await world.stop()
 })
 
-t.test('a peer whose seeds name only itself is quiet, also when it stops after a write', async (t) => {
+t.test('a peer that is its own only seed logs no warnings, even when it stops after a write', async (t) => {
   for (const seeds of [[':9000'], () => [':9000'], () => ['self.internal:9000']]) {
     const world = new World()
     const { log, peer } = member(world, 9_000, seeds)
@@ -151,7 +151,7 @@ t.test('a peer whose seeds name only itself is quiet, also when it stops after a
   }
 })
 
-t.test('a failing seed function is reported as such, unless the peer stops', async (t) => {
+t.test('a failing seed function is reported, unless the peer is shutting down', async (t) => {
   const world = new World()
   let isClosed = false
   const seeds = (own: string) => async () => (isClosed ? Promise.reject(new Error('closed')) : [own])
@@ -166,7 +166,7 @@ t.test('a failing seed function is reported as such, unless the peer stops', asy
   await world.stop()
 })
 
-t.test('a peer warns if the queue that its seed function asks does not list it', async (t) => {
+t.test('a peer warns if its seed function uses queue.peers() and the peer is not listed there', async (t) => {
   for (const listed of [[], ['127.0.0.1:9000']]) {
     const world = new World()
     const queue = new Queue('postgres:', { directory: { peers: async () => listed } } as never)
@@ -178,7 +178,7 @@ t.test('a peer warns if the queue that its seed function asks does not list it',
   }
 })
 
-t.test('a peer warns of a second process with its name in the queue, but not of a killed predecessor', async (t) => {
+t.test('a peer warns if the queue lists another live process with its name, but not a killed one', async (t) => {
   for (const [listedMs, warnings] of [
     [10_000, 0],
     [Infinity, 1],
@@ -197,7 +197,7 @@ t.test('a peer warns of a second process with its name in the queue, but not of 
   }
 })
 
-t.test('a peer does not count as unlisted if its queue hangs after the first answer', async (t) => {
+t.test('a peer is not reported as unlisted if its queue hangs after the first response', async (t) => {
   const world = new World()
   let calls = 0
   const peers = async () => (++calls === 1 ? [] : new Promise(() => undefined))
@@ -208,7 +208,7 @@ t.test('a peer does not count as unlisted if its queue hangs after the first ans
   await world.stop()
 })
 
-t.test('UDP is not blamed for a peer that does not answer over TCP either', async (t) => {
+t.test('UDP is not blamed if the peer is also unresponsive over TCP', async (t) => {
   const world = new World()
   const options = { phi: { acceptablePauseMS: 60_000 } }
   const [a, b] = [member(world, 9_000, [], options), member(world, 9_001, [':9000'], options)]
@@ -223,7 +223,7 @@ t.test('UDP is not blamed for a peer that does not answer over TCP either', asyn
   await world.stop()
 })
 
-t.test('a peer reports keys or map entries that blocked TCP holds back, until they arrive', async (t) => {
+t.test('a peer reports that blocked TCP is holding up keys or map entries, until they arrive', async (t) => {
   for (const isShared of [false, true]) {
     const { log, sim, peer, kinds } = await simulated(2)
     sim.network.set({ streams: false })
@@ -238,7 +238,7 @@ t.test('a peer reports keys or map entries that blocked TCP holds back, until th
   }
 })
 
-t.test('a long transfer is no problem while parts of it arrive', async (t) => {
+t.test('a long transfer is not reported as long as it makes progress', async (t) => {
   const world = new World()
   const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
   await world.run(2_000)
@@ -254,7 +254,7 @@ t.test('a long transfer is no problem while parts of it arrive', async (t) => {
   await world.stop()
 })
 
-t.test('the network is not blamed for state that a paused peer holds back', async (t) => {
+t.test('the network is not blamed for missing state if the writer is paused', async (t) => {
   const { log, sim, peer } = await simulated(2, { phi: { acceptablePauseMS: 60_000 } })
   sim.network.set({ streams: false })
   peer(0).set('large', new Uint8Array(5_000))
@@ -264,7 +264,7 @@ t.test('the network is not blamed for state that a paused peer holds back', asyn
   t.strictSame(log.warnings, [])
 })
 
-t.test('missed events are reported with their cause: a pause, the limit, or neither for certain', async (t) => {
+t.test('missed events are reported with their cause: a stall, maxEventBytes, or probable expiry', async (t) => {
   const linesOf = async (isPaused: boolean, count: number, durationMS: number): Promise<string[]> => {
     const { log, sim, peer } = await simulated(2, { maxEventBytes: 65_536 })
     if (isPaused) sim.pause(1, 10_000)
@@ -284,7 +284,7 @@ t.test('missed events are reported with their cause: a pause, the limit, or neit
   t.match(await linesOf(false, 1, 1_000), [/expired before they arrived here, unless a burst/])
 })
 
-t.test('a peer reports blocked UDP, and the others learn of it and of its end', async (t) => {
+t.test('a peer reports blocked UDP, and other peers see the problem appear and clear', async (t) => {
   const { log, sim, peer, kinds } = await simulated(3)
   const block = (isBlocked: boolean): void => {
     for (const from of [0, 1]) sim.network.link(from, 2, { datagrams: !isBlocked })
@@ -302,7 +302,7 @@ t.test('a peer reports blocked UDP, and the others learn of it and of its end', 
   t.strictSame([kinds(0, 2), log.infos.length > 0], [[], true])
 })
 
-t.test('both sides report an address that cannot be reached, and neither blames UDP', async (t) => {
+t.test('both peers report an unreachable address, and neither blames UDP', async (t) => {
   const world = new World()
   const a = member(world, 9_000)
   const b = member(world, 9_001, [':9000'])
@@ -316,7 +316,7 @@ t.test('both sides report an address that cannot be reached, and neither blames 
   await world.stop()
 })
 
-t.test('when a peer runs out of file descriptors, neither side blames a key or an address', async (t) => {
+t.test('when a peer runs out of file descriptors, neither side blames the network key or address', async (t) => {
   const world = new World()
   const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
   await world.run(2_000)
@@ -337,7 +337,7 @@ t.test('when a peer runs out of file descriptors, neither side blames a key or a
   await world.stop()
 })
 
-t.test('a lone peer without file descriptors does not blame its seeds', async (t) => {
+t.test('an isolated peer that is out of file descriptors does not blame its seeds', async (t) => {
   const world = new World()
   const { log, transport } = member(world, 9_000, [':9001'])
   transport.shortage = 'ENFILE'
@@ -346,7 +346,7 @@ t.test('a lone peer without file descriptors does not blame its seeds', async (t
   await world.stop()
 })
 
-t.test('a loopback address on another machine is reported, although a dial of it succeeds', async (t) => {
+t.test('a loopback address on another machine is reported, even though connecting to it succeeds', async (t) => {
   const world = new World()
   const a = member(world, 9_000, [], { address: '10.0.0.1', cluster: 'c' })
   const b = member(world, 9_000, ['10.0.0.1:9000'], { cluster: 'c' })
@@ -357,7 +357,7 @@ t.test('a loopback address on another machine is reported, although a dial of it
   await world.stop()
 })
 
-t.test('blocked UDP stays a problem while datagrams arrive in one direction only', async (t) => {
+t.test('blocked UDP is still reported while datagrams arrive in only one direction', async (t) => {
   const world = new World()
   const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
   for (const { transport } of [a, b]) {
@@ -371,7 +371,7 @@ t.test('blocked UDP stays a problem while datagrams arrive in one direction only
   await world.stop()
 })
 
-t.test('a rejection that recurs is a problem, and a single one is not', async (t) => {
+t.test('recurring rejections are reported as a problem, but isolated ones are not', async (t) => {
   const world = new World()
   const { log, transport } = member(world, 9_000)
   await world.run(10)
@@ -396,7 +396,7 @@ t.test('a rejection that recurs is a problem, and a single one is not', async (t
   await world.stop()
 })
 
-t.test('a stall is reported as such, and not as a difference of clocks', async (t) => {
+t.test('a stall is reported as a stall, not as clock skew', async (t) => {
   const world = new World()
   const { log, transport, peer } = member(world, 9_000)
   const reasons: string[] = []
@@ -418,7 +418,7 @@ t.test('a stall is reported as such, and not as a difference of clocks', async (
   await world.stop()
 })
 
-t.test('a limit is reported when it is near, again when it is reached, and when there is room again', async (t) => {
+t.test('a size limit is logged when it is near, when it is reached, and when usage drops again', async (t) => {
   const world = new World()
   const { log, peer } = member(world, 9_000, [], { maxStateBytes: 100_000, maxSharedBytes: 100_000 })
   peer.set('a', new Uint8Array(85_000))
@@ -438,7 +438,7 @@ t.test('a limit is reported when it is near, again when it is reached, and when 
   await world.stop()
 })
 
-t.test('the handler of a push that throws is reported once, and so are calls beyond maxPending', async (t) => {
+t.test('a push handler that throws and calls that exceed maxPending are each reported once', async (t) => {
   const { log, sim, peer, kinds } = await simulated(2)
   const [worker, caller] = [new Dispatcher(peer(0)), new Dispatcher(peer(1), { maxPending: 2 })]
   worker.serve('mail', () => Promise.reject(new Error('no such address')))
@@ -494,7 +494,7 @@ t.test('an idle peer reports a queue that fails or hangs, and its recovery', asy
   await world.stop()
 })
 
-t.test('a malformed report of another peer is ignored', async (t) => {
+t.test('a malformed health report from another peer is ignored', async (t) => {
   const { sim, peer, kinds } = await simulated(2)
   for (const text of ['{', 'null', '[null]', '[{"kind":"udp","cause":{}}]']) {
     getPeerPort(peer(1)).advertise('health', Buffer.from(text))

@@ -10,7 +10,7 @@ import { Logged } from '../fixtures/logged.js'
 
 t.setTimeout(fileMs)
 
-t.test('without a logger, a peer that meets no other warns once, with its seeds and why they fail', async (t) => {
+t.test('without a logger, an isolated peer warns once, listing its seeds and why each fails', async (t) => {
   const start = (seeds: string[] | SeedFunction, options?: TelepathineOptions) => {
     const peer = new Telepathine(0, seeds, options)
     t.teardown(() => peer.stop())

@@ -5,7 +5,7 @@ function event(name: string, data: Uint8Array, expiresAt: number): Parameters<Ea
   return [{ name, expiresAt, forNewcomers: true }, data]
 }
 
-t.test('events wait for the start until they expire', async (t) => {
+t.test('events are buffered until startup, unless they expire first', async (t) => {
   const events = new EarlyEvents(1_000)
   events.add(...event('short', Uint8Array.of(1), 10))
   events.add(...event('long', Uint8Array.of(2), 30))
@@ -16,7 +16,7 @@ t.test('events wait for the start until they expire', async (t) => {
   t.strictSame(events.take(20), [], 'each is sent once')
 })
 
-t.test('data are copied, because the encoder reuses its buffer', async (t) => {
+t.test('event data is copied, because the encoder reuses its buffer', async (t) => {
   const events = new EarlyEvents(1_000)
   const buffer = Uint8Array.of(1)
   events.add(...event('a', buffer, 10))
@@ -24,7 +24,7 @@ t.test('data are copied, because the encoder reuses its buffer', async (t) => {
   t.strictSame(events.take(0)[0]?.data, Uint8Array.of(1))
 })
 
-t.test('events over the limit are refused', async (t) => {
+t.test('an event that would exceed the buffer limit throws ERR_OVERLOAD', async (t) => {
   const events = new EarlyEvents(300)
   events.add(...event('a', new Uint8Array(100), 10))
   t.throws(() => events.add(...event('b', new Uint8Array(101), 10)), { code: 'ERR_OVERLOAD' })

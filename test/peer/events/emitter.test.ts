@@ -36,7 +36,7 @@ const hostile = [
   'a:*',
 ]
 
-t.test('each hostile name reaches each matching pattern once, and nothing else', async (t) => {
+t.test('a name with wildcards or reserved words triggers each matching pattern once, and no other', async (t) => {
   for (const name of hostile) {
     const emitter = new Speaker()
     const heard: string[] = []
@@ -52,7 +52,7 @@ t.test('each hostile name reaches each matching pattern once, and nothing else',
   }
 })
 
-t.test('hostile names can have listeners, and pollute no prototype', async (t) => {
+t.test('reserved names such as __proto__ can have listeners without polluting prototypes', async (t) => {
   for (const name of ['__proto__', 'constructor', 'toString', '_listeners', 'a::b', ':']) {
     const emitter = new Speaker()
     const heard: string[] = []
@@ -75,7 +75,7 @@ t.test('hostile names can have listeners, and pollute no prototype', async (t) =
   t.notOk('_listeners' in Object)
 })
 
-t.test('a handler that throws or rejects stops no other, and its error is emitted', async (t) => {
+t.test('an error in one listener is emitted as an error event, and the other listeners still run', async (t) => {
   const emitter = new Speaker()
   const errors: unknown[] = []
   const heard: number[] = []
@@ -94,7 +94,7 @@ t.test('a handler that throws or rejects stops no other, and its error is emitte
   t.strictSame(errors.map((error) => (error as Error).message).sort(), ['rejected', 'text', 'thrown'])
 })
 
-t.test('errors without a listener, or in a listener of error, do not end the process', async (t) => {
+t.test('the process does not crash if there is no error listener, or if the error listener fails', async (t) => {
   const emitter = new Speaker()
   emitter.on('set', () => {
     throw new Error('nobody cares')
@@ -110,7 +110,7 @@ t.test('errors without a listener, or in a listener of error, do not end the pro
   t.equal(calls, 1)
 })
 
-t.test('isWanted follows every way to add and remove listeners', async (t) => {
+t.test('the emitter tracks which events have listeners, however they are added or removed', async (t) => {
   const emitter = new Speaker()
   const listener = (): void => undefined
   const is = (wanted: boolean): void => void t.equal(emitter.wanted('set'), wanted)
@@ -144,7 +144,7 @@ t.test('isWanted follows every way to add and remove listeners', async (t) => {
   is(false)
 })
 
-t.test('listeners of onAny receive the name first', async (t) => {
+t.test('onAny() listeners receive the event name as their first argument', async (t) => {
   const emitter = new Speaker()
   const heard: unknown[][] = []
   emitter.onAny((...values: unknown[]) => heard.push(values))
@@ -156,7 +156,7 @@ t.test('listeners of onAny receive the name first', async (t) => {
   ])
 })
 
-t.test('a listener added during an announcement hears the next one', async (t) => {
+t.test('a listener added while an event is being emitted receives only later events', async (t) => {
   const emitter = new Speaker()
   const heard: string[] = []
   emitter.once('start', () => {
@@ -168,7 +168,7 @@ t.test('a listener added during an announcement hears the next one', async (t) =
   t.strictSame(heard, ['first', 'late'])
 })
 
-t.test('each way to add a listener takes a reserved name, and takes effect at once', async (t) => {
+t.test('every method that adds a listener accepts a reserved name and takes effect immediately', async (t) => {
   const ways: Record<string, (emitter: Speaker, name: string, listener: () => void) => unknown> = {
     on: (emitter, name, listener) => emitter.on(name, listener),
     addListener: (emitter, name, listener) => emitter.addListener(name, listener),
@@ -193,7 +193,7 @@ t.test('each way to add a listener takes a reserved name, and takes effect at on
   }
 })
 
-t.test('EventEmitter2 has no method that the emitter does not know', async (t) => {
+t.test('the emitter overrides every EventEmitter2 method that uses the listener store', async (t) => {
   const inherited = Object.keys(Object.getPrototypeOf(Emitter.prototype) as object)
   const useNoStore = 'delimiter event getMaxListeners listenTo listenersAny'
   t.strictSame(
@@ -202,7 +202,7 @@ t.test('EventEmitter2 has no method that the emitter does not know', async (t) =
   )
 })
 
-t.test('removing all listeners of a name leaves those of longer names working', async (t) => {
+t.test('removeAllListeners(name) keeps the listeners of names nested under it', async (t) => {
   const emitter = new Speaker()
   emitter.on('set', () => t.fail('removed'))
   emitter.on('set:a', () => undefined)
@@ -212,7 +212,7 @@ t.test('removing all listeners of a name leaves those of longer names working', 
   t.strictSame(emitter.eventNames(), ['set:a'])
 })
 
-t.test('off removes one listener of a pattern, also if a matching name has the same listener', async (t) => {
+t.test('off(pattern) removes one listener, even if a matching name has the same listener', async (t) => {
   for (const pattern of ['say:*', 'say:**', '*:*', '**']) {
     const emitter = new Speaker()
     const listener = (): void => undefined
@@ -223,7 +223,7 @@ t.test('off removes one listener of a pattern, also if a matching name has the s
   }
 })
 
-t.test('eventNames lists each name with listeners once, as it was given', async (t) => {
+t.test('eventNames() lists each name that has listeners once, in its original form', async (t) => {
   const emitter = new Speaker()
   const names = ['say:a', 'say:a:b', 'say:a:c:d', 'say:constructor', 'say:*', ['own', Symbol('own')]]
   for (const name of [...names, ...names]) emitter.on(name, () => undefined)
@@ -231,7 +231,7 @@ t.test('eventNames lists each name with listeners once, as it was given', async 
   t.strictSame(emitter.eventNames(true).at(-1), ['say', 'a'])
 })
 
-t.test('a listener of a symbol can be removed', async (t) => {
+t.test('a once() listener for a symbol is removed after its first call', async (t) => {
   const emitter = new Speaker()
   const name = [Symbol('own')]
   let calls = 0
@@ -241,7 +241,7 @@ t.test('a listener of a symbol can be removed', async (t) => {
   t.equal(calls, 1)
 })
 
-t.test('off with a pattern that lacks the listener removes it from the matching names', async (t) => {
+t.test('off(pattern) removes the listener from matching names if the pattern does not have it', async (t) => {
   const emitter = new Speaker()
   const listener = (): void => undefined
   for (const name of ['peer:start', 'peer:stop', '**']) emitter.on(name, listener)
@@ -252,7 +252,7 @@ t.test('off with a pattern that lacks the listener removes it from the matching 
   t.strictSame(emitter.off('peer:*', listener).eventNames(), ['**'])
 })
 
-t.test('listeners that come and go leave no branches behind', async (t) => {
+t.test('removing listeners leaves no empty branches in the listener tree', async (t) => {
   const emitter = new Speaker()
   const listener = (): void => undefined
   for (const name of 'abc') emitter.once(`say:${name}:*`, listener)
@@ -260,7 +260,7 @@ t.test('listeners that come and go leave no branches behind', async (t) => {
   t.notOk(emitter.wanted('say'))
 })
 
-t.test('waitFor filters, times out and can be cancelled, and leaves no listener', async (t) => {
+t.test('waitFor() supports filters, timeouts and cancellation, and removes its listener', async (t) => {
   const emitter = new Speaker()
   const filtered = emitter.waitFor('say:*', function (this: Emitter) {
     return this.event === 'say:b'
@@ -274,7 +274,7 @@ t.test('waitFor filters, times out and can be cancelled, and leaves no listener'
   t.notOk(emitter.hasListeners())
 })
 
-t.test('listenTo and the helpers of node:events work', async (t) => {
+t.test('works with listenTo() and with once() and on() from node:events', async (t) => {
   const emitter = new Speaker()
   const source = new EventEmitter()
   emitter.listenTo(source as never, 'own')
@@ -285,7 +285,7 @@ t.test('listenTo and the helpers of node:events work', async (t) => {
   t.strictSame(emitter.eventNames(), [])
 })
 
-t.test('an unheard error and invalid arguments throw, and too many listeners cause one warning', async (t) => {
+t.test('unhandled error events and invalid arguments throw, and too many listeners warn once', async (t) => {
   const emitter = new Speaker()
   t.throws(() => emitter.emit('error', new Error('own')), /own/)
   await t.rejects(emitter.emitAsync('error', new Error('own')), /own/)
@@ -301,7 +301,7 @@ t.test('an unheard error and invalid arguments throw, and too many listeners cau
 const nameOf = (...segments: string[]) =>
   fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
 
-long('a name reaches the same listeners as in EventEmitter2, in the same order', async (t) => {
+long('an event triggers the same listeners in the same order as in EventEmitter2', async (t) => {
   // Other uses of `**` are excluded because EventEmitter2 mishandles them. For example, it matches `a:*:**` against
   // `a`.
   const patterns = fc.oneof(nameOf('a', 'b', '', '*'), fc.constantFrom('**', 'a:**', 'a:b:**'))
@@ -323,7 +323,7 @@ long('a name reaches the same listeners as in EventEmitter2, in the same order',
   t.doesNotThrow(() => fc.assert(property, { seed: 1, numRuns: 300 }))
 })
 
-long('on, emit and removeAllListeners read a pattern as hear does', async (t) => {
+long('on(), emit() and removeAllListeners() match patterns the same way as hear()', async (t) => {
   const property = fc.property(nameOf('a', 'b', '*', '**'), nameOf('a', 'b', ''), (pattern, name) => {
     const expected = Number(compilePattern(pattern)?.(name) ?? pattern === name)
     const listening = (to: string) => new Speaker().on(to, () => undefined) as Speaker
@@ -335,7 +335,7 @@ long('on, emit and removeAllListeners read a pattern as hear does', async (t) =>
 })
 
 for (const options of [true, { async: true }, { nextTick: true }, { nextTick: true, promisify: true }] as const) {
-  t.test(`listeners with ${JSON.stringify(options)} run later, as often as asked, and report errors`, async (t) => {
+  t.test(`listeners with ${JSON.stringify(options)} are deferred, respect call limits and report errors`, async (t) => {
     const emitter = new Speaker()
     const heard: string[] = []
     const hearing = (who: string) => () => heard.push(`${who} ${emitter.event}`)
@@ -355,7 +355,7 @@ for (const options of [true, { async: true }, { nextTick: true }, { nextTick: tr
   })
 }
 
-t.test('a deferred listener gives its result to emitAsync, and ends through its object', async (t) => {
+t.test('a deferred listener returns its result to emitAsync() and can be removed with its handle', async (t) => {
   const emitter = new Speaker()
   const handle = emitter.on('own', (n: number) => n + 1, { promisify: true, objectify: true }) as { off(): void }
   t.strictSame(await emitter.emitAsync('own', 1), [2])

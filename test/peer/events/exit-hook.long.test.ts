@@ -59,31 +59,34 @@ const network = 'a key for this test'
 
 for (const options of [{}, { udp: false }, { network }, { network, udp: false }]) {
   for (const count of [1, 300]) {
-    t.test(`${count} events and writes in the turn of an exit arrive, with ${JSON.stringify(options)}`, async (t) => {
-      const peers = await servers(t, 3, options)
-      const heard = peers.map((peer) => {
-        const numbers: unknown[] = []
-        peer.hear('e', ({ n }: { n: number }) => numbers.push(n))
-        return numbers
-      })
-      const { stderr } = await runCommand(
-        t,
-        peers[0]!.name,
-        options,
-        `for (let n = 0; n < ${count}; n++) {
+    t.test(
+      `${count} events and writes made just before process.exit() arrive, with ${JSON.stringify(options)}`,
+      async (t) => {
+        const peers = await servers(t, 3, options)
+        const heard = peers.map((peer) => {
+          const numbers: unknown[] = []
+          peer.hear('e', ({ n }: { n: number }) => numbers.push(n))
+          return numbers
+        })
+        const { stderr } = await runCommand(
+          t,
+          peers[0]!.name,
+          options,
+          `for (let n = 0; n < ${count}; n++) {
           peer.say('e', { n, text: 'x'.repeat(500) })
           peer.map('m').set('key ' + n, n)
         }`,
-      )
-      if (count === 1) t.ok(options.udp === false ? isQuiet(stderr) : stderr === '', stderr)
-      await until(() => peers.every((peer, i) => peer.map('m').size === count && heard[i]!.length === count))
-      const expected = Array.from({ length: count }, (_, n) => n)
-      t.strictSame(heard, [expected, expected, expected])
-    })
+        )
+        if (count === 1) t.ok(options.udp === false ? isQuiet(stderr) : stderr === '', stderr)
+        await until(() => peers.every((peer, i) => peer.map('m').size === count && heard[i]!.length === count))
+        const expected = Array.from({ length: count }, (_, n) => n)
+        t.strictSame(heard, [expected, expected, expected])
+      },
+    )
   }
 }
 
-t.test('writes from before the join arrive, if the exit follows the join at once', async (t) => {
+t.test('writes made before joining arrive if the process exits immediately after joined()', async (t) => {
   const [server] = await servers(t, 1, {})
   let count = 0
   server!.on('set', () => count++)
@@ -101,7 +104,7 @@ t.test('writes from before the join arrive, if the exit follows the join at once
   await until(() => count === 300)
 })
 
-t.test('an exit within a listener hands over, and calls no further listener', async (t) => {
+t.test('process.exit() inside a listener flushes pending events and calls no more listeners', async (t) => {
   const [server] = await servers(t, 1, { udp: false })
   const heard: unknown[] = []
   server!.hear('asks', () => server!.say('ping'))
@@ -124,7 +127,7 @@ t.test('an exit within a listener hands over, and calls no further listener', as
 })
 
 for (const options of [{}, { network }]) {
-  t.test(`an exit warns of more writes than the system takes, with ${JSON.stringify(options)}`, async (t) => {
+  t.test(`process.exit() warns if pending writes exceed the OS buffers, with ${JSON.stringify(options)}`, async (t) => {
     const [server] = await servers(t, 1, options)
     const code = `for (let n = 0; n < 250; n++) peer.set('key ' + n, Buffer.alloc(60_000, n))`
     const { stderr } = await runCommand(t, server!.name, options, code)
@@ -173,7 +176,7 @@ const unread = {
   'such writes, and a last one that fits a datagram': `${burst(70_000)}; await taken(); peer.set('last', 1)`,
 }
 for (const [name, code] of Object.entries(unread)) {
-  t.test(`an exit warns if a paused peer has not read ${name}`, onLinux, async (t) => {
+  t.test(`process.exit() warns if a paused peer has not read ${name}`, onLinux, async (t) => {
     const { stderr } = await runBesidePaused(t, {}, code)
     t.match(stderr, /ERR_STOPPED.*is exiting before .* has sent all its writes/)
   })
@@ -184,26 +187,33 @@ const settle = `peer.set('first', Buffer.alloc(5_000))
   while (peer.livePeers().some((name) => getPeerPort(peer).backlog(name) > 0)) await new Promise(setImmediate)`
 
 for (const options of [{}, { network }]) {
-  t.test(`an exit waits for one reader, not for a paused peer, with ${JSON.stringify(options)}`, onLinux, async (t) => {
-    const [server] = await servers(t, 1, options)
-    const paused = await runSibling(t, [server!.name], options, `peer.hear('e', () => console.log('heard'))`)
-    // Stretch the exit hook's one-second timeout to 30 real seconds, so that it doesn't expire on a busy machine.
-    const code = `${settle}
+  t.test(
+    `process.exit() waits for one reader but not for a paused peer, with ${JSON.stringify(options)}`,
+    onLinux,
+    async (t) => {
+      const [server] = await servers(t, 1, options)
+      const paused = await runSibling(t, [server!.name], options, `peer.hear('e', () => console.log('heard'))`)
+      // Stretch the exit hook's one-second timeout to 30 real seconds, so that it doesn't expire on a busy machine.
+      const code = `${settle}
       process.kill(${paused.child.pid}, 'SIGSTOP')
       process.uptime = () => performance.now() / 30_000
       peer.say('e', Buffer.alloc(20_000))`
-    t.equal((await runCommand(t, server!.name, options, code)).stderr, '')
-    paused.child.kill('SIGCONT')
-    await until(() => paused.lines.includes('heard'))
-  })
+      t.equal((await runCommand(t, server!.name, options, code)).stderr, '')
+      paused.child.kill('SIGCONT')
+      await until(() => paused.lines.includes('heard'))
+    },
+  )
 
-  t.test(`a burst reaches a paused peer if its reader ends, with ${JSON.stringify(options)}`, onLinux, async (t) => {
-    const printsLast = `peer.on('set', (_, key) => key === 'key 9' && console.log('complete'))`
-    const reader = await runSibling(t, [], options, printsLast)
-    const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
-    const stranger = await runSibling(t, [], options, printsLast)
-    // Freeze the exit hook's clock, and print a line each time it is read.
-    const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
+  t.test(
+    `a burst reaches a paused peer even if the other reader dies, with ${JSON.stringify(options)}`,
+    onLinux,
+    async (t) => {
+      const printsLast = `peer.on('set', (_, key) => key === 'key 9' && console.log('complete'))`
+      const reader = await runSibling(t, [], options, printsLast)
+      const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
+      const stranger = await runSibling(t, [], options, printsLast)
+      // Freeze the exit hook's clock, and print a line each time it is read.
+      const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
       await second.start().joined()
       ${settle}
       while (getPeerPort(second).backlog('${stranger.lines[0]}') > 0) await new Promise(setImmediate)
@@ -211,23 +221,27 @@ for (const options of [{}, { network }]) {
       process.uptime = () => (console.log('waits'), 0)
       ${burst(300_000)}
       second.set('key 9', Buffer.alloc(20_000))`
-    const command = await startCommand(t, reader.lines[0]!, options, code)
-    // Waiting for the first peer's writes must not block the second peer in the same process.
-    await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
-    const looks = command.lines.length
-    await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
-    if (!t.equal(command.child.exitCode, null, 'the exit still waits')) return
-    reader.child.kill('SIGKILL')
-    await reader.ended
-    paused.child.kill('SIGCONT')
-    await until(() => paused.lines.includes('complete'))
-    t.strictSame([await command.ended, command.stderr], [7, ''])
-  })
+      const command = await startCommand(t, reader.lines[0]!, options, code)
+      // Waiting for the first peer's writes must not block the second peer in the same process.
+      await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
+      const looks = command.lines.length
+      await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
+      if (!t.equal(command.child.exitCode, null, 'the exit still waits')) return
+      reader.child.kill('SIGKILL')
+      await reader.ended
+      paused.child.kill('SIGCONT')
+      await until(() => paused.lines.includes('complete'))
+      t.strictSame([await command.ended, command.stderr], [7, ''])
+    },
+  )
 
-  t.test(`an exit ends its wait quietly if its only peer ends, with ${JSON.stringify(options)}`, onLinux, async (t) => {
-    const { lines, child } = await runSibling(t, [], options, '')
-    // The exit hook first reads its clock after it has written everything, so the other peer is killed at that point.
-    const code = `${settle}
+  t.test(
+    `process.exit() stops waiting silently if the only other peer dies, with ${JSON.stringify(options)}`,
+    onLinux,
+    async (t) => {
+      const { lines, child } = await runSibling(t, [], options, '')
+      // The exit hook first reads its clock after it has written everything, so the other peer is killed at that point.
+      const code = `${settle}
       process.kill(${child.pid}, 'SIGSTOP')
       process.uptime = () => {
         process.kill(${child.pid}, 'SIGKILL')
@@ -235,31 +249,32 @@ for (const options of [{}, { network }]) {
       }
       ${burst(20_000)}
       process.exit(7)`
-    t.equal((await runCommand(t, lines[0]!, options, code)).stderr, '')
-  })
+      t.equal((await runCommand(t, lines[0]!, options, code)).stderr, '')
+    },
+  )
 }
 
-t.test('an exit ends its wait for a paused peer also under fake timers', onLinux, async (t) => {
+t.test('process.exit() stops waiting for a paused peer even under fake timers', onLinux, async (t) => {
   const code = `(await import('${import.meta.resolve('sinon')}')).default.useFakeTimers(); ${burst(20_000)}`
   t.match((await runBesidePaused(t, {}, code)).stderr, /ERR_STOPPED/)
 })
 
-t.test('without UDP, an exit warns even of a small event that a paused peer has not read', onLinux, async (t) => {
+t.test('without UDP, process.exit() warns if a paused peer has not read even a small event', onLinux, async (t) => {
   const { stderr } = await runBesidePaused(t, { udp: false }, `peer.say('e')`)
   t.match(stderr, /ERR_STOPPED.*is exiting before .* has sent all its events/)
 })
 
-t.test('an exit does not warn of a few datagrams to a paused peer', onLinux, async (t) => {
+t.test('process.exit() does not warn about a few datagrams sent to a paused peer', onLinux, async (t) => {
   const { stderr } = await runBesidePaused(t, {}, `peer.set('a', 1); await taken(); peer.set('b', 1)`)
   t.equal(stderr, '')
 })
 
-t.test('an exit does not warn of writes to the peers of its own process', async (t) => {
+t.test('process.exit() does not warn about writes to peers in the same process', async (t) => {
   const code = `await new Telepathine(0, [peer.name]).start().joined(); ${burst(70_000)}`
   t.equal((await runCommand(t, '', {}, code)).stderr, '')
 })
 
-t.test('an exit warns of a write that reached no peer, if the seeds name one', async (t) => {
+t.test('process.exit() warns about a write that reached no peer, if the peer has a seed', async (t) => {
   const seed = `127.0.0.1:${await freePorts(1)}`
   const throwing = `process.on('warning', () => { throw new Error('from a listener') })`
   const [said, written, read, alone] = await Promise.all([

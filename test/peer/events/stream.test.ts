@@ -11,7 +11,7 @@ function streamOf(options: StreamOptions = {}) {
   return { stream, push: (item: number) => push?.(item), closed: () => closed }
 }
 
-t.test('items arrive in order, whether the reader or the item waits', async (t) => {
+t.test('items arrive in order, whether they are pushed before or after next() is called', async (t) => {
   const { stream, push } = streamOf()
   push(1)
   push(2)
@@ -31,14 +31,14 @@ t.test('items arrive in order, whether the reader or the item waits', async (t) 
   )
 })
 
-t.test('a slow reader loses the oldest items, which are counted', async (t) => {
+t.test('a slow reader loses the oldest items, which are counted in missed', async (t) => {
   const { stream, push } = streamOf({ buffer: 2 })
   for (const item of [1, 2, 3, 4]) push(item)
   t.equal(stream.missed, 2)
   t.equal((await stream.next()).value, 3)
 })
 
-t.test('leaving the loop, an abort and the end each close the stream once', async (t) => {
+t.test('break, an abort signal and end() each close the stream exactly once', async (t) => {
   const left = streamOf()
   left.push(1)
   for await (const item of left.stream) if (item === 1) break
@@ -62,13 +62,13 @@ t.test('leaving the loop, an abort and the end each close the stream once', asyn
   t.equal(ended.closed(), 1)
 })
 
-t.test('a stream with an aborted signal ends at once', async (t) => {
+t.test('a stream whose signal is already aborted ends immediately', async (t) => {
   const { stream, closed } = streamOf({ signal: AbortSignal.abort() })
   t.equal((await stream.next()).done, true)
   t.equal(closed(), 1)
 })
 
-t.test('an invalid buffer or signal is refused', async (t) => {
+t.test('an invalid buffer or signal option throws ERR_OPTION', async (t) => {
   for (const buffer of [0, -1, 1.5, NaN, '5' as unknown as number]) {
     t.throws(() => streamOf({ buffer }), { code: 'ERR_OPTION' })
   }

@@ -7,7 +7,7 @@ function fits(pattern: string, name: string): boolean {
   return compilePattern(pattern)?.(name) ?? pattern === name
 }
 
-t.test('* matches one segment, ** any number including none', async (t) => {
+t.test('* matches one segment, and ** matches zero or more', async (t) => {
   const cases: [string, string[], string[]][] = [
     ['*', ['a', '*', '**', '__proto__', '_listeners', 'a\nb'], ['a:b', ':']],
     ['**', ['a', 'a:b', ':', 'a::b', '*'], []],
@@ -28,7 +28,7 @@ t.test('* matches one segment, ** any number including none', async (t) => {
   }
 })
 
-t.test('a pattern matches if its segments match', async () => {
+t.test('pattern matching agrees with a segment-by-segment reference implementation', async () => {
   const segment = fc.constantFrom('a', 'b', '', '*', '**')
   const names = fc.array(segment, { minLength: 1, maxLength: 5 })
   holds(
@@ -38,7 +38,7 @@ t.test('a pattern matches if its segments match', async () => {
   )
 })
 
-t.test('a lookup finds exactly the matching patterns among many, also after removals', async () => {
+t.test('a lookup finds exactly the matching patterns, even after some are removed', async () => {
   const segments = fc.array(fc.constantFrom('a', 'b', '', '*', '**'), { minLength: 1, maxLength: 4 })
   holds(
     fc.property(fc.array(fc.tuple(segments, fc.boolean()), { size: 'medium' }), segments, (patterns, name) => {
@@ -53,7 +53,7 @@ t.test('a lookup finds exactly the matching patterns among many, also after remo
   )
 })
 
-t.test('a lookup takes no step for a pattern that does not match', async (t) => {
+t.test('the cost of a lookup does not grow with the number of non-matching patterns', async (t) => {
   const stepsWith = (count: number): number => {
     const topics = new Topics<number>()
     for (let i = 0; i < count; i++) topics.add(`room:${i}:*`, i)
@@ -74,7 +74,7 @@ function model([first, ...pattern]: string[], name: string[]): boolean {
   return name.length > 0 && (first === '*' || first === name[0]) && model(pattern, name.slice(1))
 }
 
-t.test('exact names come before patterns, each in the order of registration', async (t) => {
+t.test('handlers for exact names come before those for patterns, each in registration order', async (t) => {
   const topics = new Topics<number>()
   topics.add('**', 1)
   topics.add('a', 2)
@@ -90,7 +90,7 @@ t.test('exact names come before patterns, each in the order of registration', as
   )
 })
 
-t.test('a removed handler is inactive at once, also during a call', async (t) => {
+t.test('a removed handler is deactivated immediately, even during dispatch', async (t) => {
   const topics = new Topics<string>()
   const off = [topics.add('a', 'first'), topics.add('a', 'second'), topics.add('*', 'third')]
   const walk = topics.find('a')
@@ -111,7 +111,7 @@ t.test('a removed handler is inactive at once, also during a call', async (t) =>
   t.strictSame(topics.find('a'), [])
 })
 
-t.test('names of object members are ordinary names', async (t) => {
+t.test('__proto__, constructor and toString are treated as ordinary names', async (t) => {
   const topics = new Topics<string>()
   for (const name of ['__proto__', 'constructor', 'toString']) {
     t.strictSame(topics.find(name), [])

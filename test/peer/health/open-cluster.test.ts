@@ -6,7 +6,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { warnIfOpen } from '../../../lib/peer/health/open-cluster.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 
-t.test('a peer that other machines reach warns, once, if its cluster has neither name nor key', async (t) => {
+t.test('a peer that is reachable from other machines warns once without a cluster name or key', async (t) => {
   const warnings: Error[] = []
   const keep = (warning: Error): void => void warnings.push(warning)
   process.on('warning', keep)

@@ -14,7 +14,7 @@ function watching(logger: Logger) {
   return { world, problems }
 }
 
-t.test('a problem gives one line when it begins, and one when its reports have ceased', async (t) => {
+t.test('a problem is logged once when it starts and once when it is no longer reported', async (t) => {
   const log = new Logged()
   const { world, problems } = watching(log)
   for (; world.now < 10_000; world.now += 1_000) {
@@ -28,7 +28,7 @@ t.test('a problem gives one line when it begins, and one when its reports have c
   t.strictSame([problems.counts.push, problems.startedCounts.push, problems.active], [0, 1, []])
 })
 
-t.test('foreign text cannot break the line, flood the log, or hide other kinds', async (t) => {
+t.test('untrusted text cannot inject lines, flood the log or crowd out other kinds of problems', async (t) => {
   const log = new Logged()
   const { problems } = watching(log)
   const cause = `a\n\u009b\u202e${'x'.repeat(9_999)}`
@@ -39,7 +39,7 @@ t.test('foreign text cannot break the line, flood the log, or hide other kinds',
   t.equal(shortErrorMessage(Object.create(null)), 'a value with no string representation')
 })
 
-t.test('a logger that throws causes a warning, and one without methods is refused', async (t) => {
+t.test('a logger that throws causes a warning, and one without warn() and info() is rejected', async (t) => {
   const fail = (): never => {
     throw new Error('disk full')
   }
@@ -48,7 +48,7 @@ t.test('a logger that throws causes a warning, and one without methods is refuse
   t.throws(() => new Telepathine(0, [], { logger: console.log as never }), /logger must be .* methods warn, info/)
 })
 
-t.test('a logger that rejects causes a warning, and no unhandled rejection', async (t) => {
+t.test('a logger that returns a rejected promise causes a warning, not an unhandled rejection', async (t) => {
   const fail = (): Promise<never> => Promise.reject(new Error('server gone'))
   const { problems } = watching({ warn: fail, info: fail })
   t.match(await warningsOf(() => problems.report(finding)), [/warn\(\) must not throw, got server gone/])

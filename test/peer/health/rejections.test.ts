@@ -2,7 +2,7 @@ import t from 'tap'
 import { Rejections } from '../../../lib/peer/health/rejections.js'
 import type { Rejection } from '../../../lib/peer/types.js'
 
-t.test('each host and reason is reported once in an interval, and all are counted', async (t) => {
+t.test('rejections are reported once per host, reason and interval, but all are counted', async (t) => {
   let now = 0
   const told: Rejection[] = []
   const rejections = new Rejections(
@@ -30,7 +30,7 @@ t.test('each host and reason is reported once in an interval, and all are counte
   )
 })
 
-t.test('the number of reports is limited, however many hosts there are', async (t) => {
+t.test('the number of reports per interval is capped, regardless of the number of hosts', async (t) => {
   let now = 5
   const told: Rejection[] = []
   const rejections = new Rejections(
@@ -44,7 +44,7 @@ t.test('the number of reports is limited, however many hosts there are', async (
   t.strictSame(told.at(-1), { address: '10.9.9.9:1', reason: 'noise', count: 10_000 - 15 })
 })
 
-t.test('rejections are counted by their kind, not by their text', async (t) => {
+t.test('rejections are counted by kind, not by message', async (t) => {
   const rejections = new Rejections(
     () => 0,
     () => undefined,

@@ -31,7 +31,7 @@ function refusals(seeds: readonly string[], seedAddresses = [...seeds]) {
 
 const foreign = 'of cluster "a", not "b"'
 
-t.test('a lone peer that a seed refuses is not ready, until a seed lets it in', async (t) => {
+t.test('an isolated peer that a seed rejects is not ready until a seed accepts it', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   t.equal(refusing.notReadyReason, undefined)
   refusing.add('a:1', foreign, 'cluster')
@@ -41,14 +41,14 @@ t.test('a lone peer that a seed refuses is not ready, until a seed lets it in', 
   t.equal(refusing.notReadyReason, undefined)
 })
 
-t.test('only a refusal by a seed counts, and only for the release, the name or the key', async (t) => {
+t.test('ignores rejections from non-seeds and rejections caused by a connection limit', async (t) => {
   const { refusing } = refusals(['a:1'])
   refusing.add('b:1', foreign, 'cluster')
   refusing.add('a:1', 'too many connections', 'limit')
   t.same(refusing.active, [])
 })
 
-t.test('two new peers that meet each other stay unready while an old one refuses both', async (t) => {
+t.test('two new peers that find each other stay unready while an old seed rejects them', async (t) => {
   const { world, refusing } = refusals(['old:1', 'new:1'])
   world.joined = ['new:1']
   world.live = 1
@@ -57,22 +57,25 @@ t.test('two new peers that meet each other stay unready while an old one refuses
 })
 
 for (const isFounder of [true, false]) {
-  t.test(`new processes can't make a ${isFounder ? 'founder with company' : 'joined peer'} unready`, async (t) => {
-    const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
-    Object.assign(gossip, { isComplete: true, isFounder })
-    world.live = Number(isFounder)
-    for (const seed of ['a:1', 'b:1', 'a:1']) refusing.add(seed, foreign, 'cluster')
-    t.equal(refusing.notReadyReason, undefined)
-    world.live = 0
-    t.equal(refusing.notReadyReason, undefined, 'even once the other members have left')
-    refusing.start()
-    gossip.isFounder = true
-    refusing.add('a:1', foreign, 'cluster')
-    t.match(refusing.notReadyReason, /a:1/, 'after a restart, it is a lone founder')
-  })
+  t.test(
+    `rejections by new processes can't make a ${isFounder ? 'founder with company' : 'joined peer'} unready`,
+    async (t) => {
+      const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
+      Object.assign(gossip, { isComplete: true, isFounder })
+      world.live = Number(isFounder)
+      for (const seed of ['a:1', 'b:1', 'a:1']) refusing.add(seed, foreign, 'cluster')
+      t.equal(refusing.notReadyReason, undefined)
+      world.live = 0
+      t.equal(refusing.notReadyReason, undefined, 'even once the other members have left')
+      refusing.start()
+      gossip.isFounder = true
+      refusing.add('a:1', foreign, 'cluster')
+      t.match(refusing.notReadyReason, /a:1/, 'after a restart, it is a lone founder')
+    },
+  )
 }
 
-t.test('a lone member is unready if two former members reject it, as after a missed key rotation', async (t) => {
+t.test('an isolated member is unready if two former members reject it, as after a missed key rotation', async (t) => {
   const { world, refusing, gossip } = refusals(['a:1', '10.0.0.1:1', 'b:1'])
   gossip.isComplete = true
   world.dead = { 'a:1': 'a:1', '10.0.0.1:1': 'a:1', 'b:1': 'b:1' }
@@ -87,7 +90,7 @@ t.test('a lone member is unready if two former members reject it, as after a mis
   t.equal(refusing.notReadyReason, undefined)
 })
 
-t.test("time without a seed list doesn't establish a lone founder", async (t) => {
+t.test('an isolated founder is not established until it has had a seed list for 30 s', async (t) => {
   for (const [listedAt, isReady] of [
     [Infinity, false],
     [40_000, false],
@@ -101,7 +104,7 @@ t.test("time without a seed list doesn't establish a lone founder", async (t) =>
   }
 })
 
-t.test('a lone peer that has run for 30 s stays ready against one seed, but not against two', async (t) => {
+t.test('after running for 30 s, an isolated peer stays ready if one seed rejects it, but not two', async (t) => {
   const { world, refusing } = refusals(['a:1', 'b:1'])
   for (world.now = 30_000; world.now < 300_000; world.now += 1_000) refusing.add('a:1', foreign, 'cluster')
   t.equal(refusing.notReadyReason, undefined)
@@ -125,7 +128,7 @@ t.test('a peer that was rejected early is established only after it has been rea
   t.equal(obstacleAt(207_000), undefined)
 })
 
-t.test('a host name and the addresses of one process count as one seed', async (t) => {
+t.test('a host name and the addresses of one process are treated as one seed', async (t) => {
   const listed = ['10.0.0.1:1', '[fd00::1]:1']
   const { refusing } = refusals(['peers:1'], listed)
   refusing.add('peers:1', foreign, 'cluster')
@@ -141,7 +144,7 @@ t.test('a host name and the addresses of one process count as one seed', async (
   t.match(refusing.notReadyReason, /^2 seeds reject/)
 })
 
-t.test('seeds that may be aliases of one process count once for each port', async (t) => {
+t.test('seeds that may be aliases of one process are counted once per port', async (t) => {
   for (const [count, ...seeds] of [
     [1, 'localhost:1', '127.0.0.1:1', '[::1]:1'],
     [2, 'localhost:1', '127.0.0.1:2'],
@@ -154,7 +157,7 @@ t.test('seeds that may be aliases of one process count once for each port', asyn
   }
 })
 
-t.test('a refusal that is not repeated is over', async (t) => {
+t.test('a rejection expires unless it recurs', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   refusing.add('a:1', foreign, 'cluster')
   world.now = 31_000
@@ -185,14 +188,14 @@ async function refusedBy(t: Test, seed: string, options: TelepathineOptions): Pr
   return reason
 }
 
-t.test('/readyz and peer:rejected say why seeds refuse a peer', async (t) => {
+t.test('/readyz and peer:rejected report why a seed rejects the peer', async (t) => {
   t.match(await refused(t, { cluster: 'a' }, { cluster: 'b' }), /cluster "a", not "b"/)
   t.match(await refused(t, { network: key }, { network: otherKey }), /no network key in common/)
   t.match(await refused(t, { network: key }, {}), /^closed the connection before its hello/)
   t.match(await refused(t, {}, { network: key }), /^closed the connection before its hello/)
 })
 
-t.test('the name of a cluster does not change the kind of its refusal', async (t) => {
+t.test('words in the cluster name do not affect how a rejection is classified', async (t) => {
   for (const name of ['connections', 'signup', 'key', 'more than', 'clocks differ']) {
     const seed = await new Telepathine(0, [], { cluster: `${name}-prod` }).start().ready()
     t.teardown(() => seed.stop())
@@ -208,7 +211,7 @@ t.test('the name of a cluster does not change the kind of its refusal', async (t
   }
 })
 
-t.test('a seed of a later release that answers with another version refuses, too', async (t) => {
+t.test('a seed that responds with a newer protocol version is treated as rejecting the peer', async (t) => {
   const sockets = new Set<Socket>()
   const server = createServer((socket) => {
     sockets.add(socket.on('error', () => undefined))
@@ -226,7 +229,7 @@ t.test('a seed of a later release that answers with another version refuses, too
   t.equal(await refusedBy(t, `127.0.0.1:${port}`, {}), 'protocol version 9, not 1')
 })
 
-t.test('a seed that answers datagrams, while no TCP connection reaches it, is reported', async (t) => {
+t.test('a seed that is reachable over UDP but not over TCP is reported', async (t) => {
   const seed = await new Telepathine(0).start().ready()
   t.teardown(() => seed.stop())
   // Forwards datagrams to the seed. TCP connections are refused, because nothing listens for them on this port.
@@ -272,7 +275,7 @@ async function statusWhenRejected(peer: Telepathine): Promise<number> {
 }
 
 for (const role of ['founder', 'joined peer']) {
-  t.test(`a young ${role} stays ready when its seed returns with the wrong key`, async (t) => {
+  t.test(`a recently started ${role} stays ready when its seed restarts with the wrong key`, async (t) => {
     const seeds: string[] = []
     const start = async (): Promise<Telepathine> => {
       const peer = new Telepathine(0, () => seeds, { network: key, http: true })
@@ -303,7 +306,7 @@ t.test('a peer with the wrong key is unready after its seed function has failed 
   t.match(await ask(peer, '/readyz'), { status: 503, json: { error: { code: 'ERR_DENIED' } } })
 })
 
-t.test('a seed of the same cluster refuses nobody', async (t) => {
+t.test('a peer whose seed is in the same cluster becomes ready', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   await b.joined()

@@ -31,7 +31,7 @@ function startsOf(app: Pick<FastifyInstance, 'addHook' | 'server'>): string[] {
   return starts
 }
 
-t.test('Fastify runs onListen once, and close ends an open response with forceCloseConnections', async (t) => {
+t.test('Fastify runs onListen once, and close() ends open responses with forceCloseConnections', async (t) => {
   const app = fastify({ forceCloseConnections: true })
   const starts = startsOf(app)
   app.get('/', (_, reply) => void reply.raw.writeHead(200).write('data: 1\n\n'))
@@ -47,7 +47,7 @@ t.test('Fastify runs onListen once, and close ends an open response with forceCl
   t.strictSame(starts.toSorted(), ['listening', 'listening', 'onListen'])
 })
 
-t.test('Fastify closes a server from serverFactory', async (t) => {
+t.test('Fastify closes a server created by serverFactory', async (t) => {
   const app = fastify({ serverFactory: (handler) => createServer(handler) })
   await app.ready()
   t.equal((await ask(await start(t, app.server))).statusCode, 404)
@@ -55,7 +55,7 @@ t.test('Fastify closes a server from serverFactory', async (t) => {
   t.notOk(app.server.listening)
 })
 
-t.test('Fastify closes with an idle session of HTTP/2', async (t) => {
+t.test('Fastify closes despite an idle HTTP/2 session', async (t) => {
   const app = fastify({ http2: true, https: certificatesOf('one') })
   await app.ready()
   const peer = await start(t, app.server)
@@ -66,7 +66,7 @@ t.test('Fastify closes with an idle session of HTTP/2', async (t) => {
   await closed
 })
 
-t.test('a plugin can start the peer, and routes can follow', async (t) => {
+t.test('a plugin can start the peer, and routes can still be added afterwards', async (t) => {
   const app = fastify()
   const starts = startsOf(app)
   let peer: Telepathine | undefined
@@ -81,7 +81,7 @@ t.test('a plugin can start the peer, and routes can follow', async (t) => {
   await app.close()
 })
 
-t.test('a request during the set-up neither bypasses a later hook nor prevents it', async (t) => {
+t.test('a request during setup neither bypasses a later hook nor prevents adding it', async (t) => {
   const app = fastify().get('/', () => 'private')
   const peer = await start(t, app.server)
   await warningsOf(async () => t.equal((await ask(peer)).statusCode, 503))
@@ -91,7 +91,7 @@ t.test('a request during the set-up neither bypasses a later hook nor prevents i
   await app.close()
 })
 
-t.test('Fastify can close right after the start of the peer', async (t) => {
+t.test('Fastify can close immediately after the peer starts', async (t) => {
   const app = fastify()
   await app.ready()
   await start(t, app.server)
@@ -99,7 +99,7 @@ t.test('Fastify can close right after the start of the peer', async (t) => {
   t.notOk(app.server.listening)
 })
 
-t.test('Fastify can listen itself after the stop of the peer', async (t) => {
+t.test('Fastify can listen on its own port after the peer stops', async (t) => {
   const app = fastify()
   t.teardown(() => app.close())
   const starts = startsOf(app)
@@ -122,13 +122,13 @@ t.test('Fastify does not run onListen if it has closed before the port opens', a
   t.notOk(starts.includes('onListen'))
 })
 
-t.test('the error for HTTP/2 without TLS names the remedy', (t) => {
+t.test('the error for HTTP/2 without TLS says that TLS is required', (t) => {
   const server = fastify({ http2: true }).server as unknown as SharedServer
   t.throws(() => new Telepathine(0, [], { server }), { code: 'ERR_OPTION', message: /HTTP\/2 server with TLS/ })
   t.end()
 })
 
-t.test('Nest on Fastify answers 503 with a warning until Fastify is ready', async (t) => {
+t.test('Nest on Fastify responds with 503 and warns until Fastify is ready', async (t) => {
   const options = { logger: false } as const
   const app = await NestFactory.create<NestFastifyApplication>({ module: Object }, new FastifyAdapter(), options)
   await app.init()
@@ -146,7 +146,7 @@ t.test('Nest on Fastify answers 503 with a warning until Fastify is ready', asyn
   t.notOk(server.listening)
 })
 
-t.test('the server of an unknown Fastify instance causes a warning', async (t) => {
+t.test('warns about a server whose Fastify instance was created before telepathine was imported', async (t) => {
   const server = createServer()
   for (const listener of fastify().server.listeners('clientError')) server.on('clientError', listener as () => void)
   t.match(await warningsOf(() => start(t, server)), [/created before telepathine was imported/])

@@ -42,7 +42,7 @@ async function send(t: Test, { port }: Telepathine, bytes: string, until: RegExp
   return answer
 }
 
-t.test('the peer answers below its path, and the server everywhere else', async (t) => {
+t.test('the peer handles requests under its path, and the server handles all others', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const headers = { authorization }
   t.match(await ask(peer, '/cluster/state/key', { method: 'PUT', json: 1, headers }), { status: 204 })
@@ -56,7 +56,7 @@ t.test('the peer answers below its path, and the server everywhere else', async 
   t.match(await ask(peer, '/cluster/openapi.json', { headers }), { json: { servers: [{ url: '/cluster' }] } })
 })
 
-t.test('visitors see only whether the peer is ready', async (t) => {
+t.test('unauthenticated clients can only check readiness, unless private is false', async (t) => {
   const peer = await mounted(t, createServer(echo), {})
   t.match(await ask(peer, '/cluster/readyz'), { status: 200 })
   for (const path of ['peers', 'state', 'metrics', 'plain', 'events']) {
@@ -68,7 +68,7 @@ t.test('visitors see only whether the peer is ready', async (t) => {
   t.match(await ask(open, '/cluster/state/key', { method: 'PUT', json: 1 }), { status: 401 })
 })
 
-t.test('a connection can carry requests for both, and outlasts the peer', async (t) => {
+t.test('a keep-alive connection can reach both the peer and the server, and outlives the peer', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   t.teardown(() => agent.destroy())
@@ -92,7 +92,7 @@ t.test('a connection can carry requests for both, and outlasts the peer', async 
   t.equal(await statusOf('/cluster/readyz'), 200)
 })
 
-t.test('a second peer on the same server is refused, and changes nothing', async (t) => {
+t.test('a second peer on the same server fails to start and does not affect the first', async (t) => {
   const server = createServer(echo)
   const http = { path: '/cluster' }
   const [first, second] = [new Telepathine(0, [], { server, http }), new Telepathine(0, [], { server, http })]
@@ -105,7 +105,7 @@ t.test('a second peer on the same server is refused, and changes nothing', async
   t.match(await ask(first, '/'), { status: 200 })
 })
 
-t.test('WebSockets reach the peer below its path, and the server elsewhere', async (t) => {
+t.test('WebSocket requests go to the peer under its path, and to the server elsewhere', async (t) => {
   const server = createServer(echo)
   const sockets = new WebSocketServer({ server, path: '/socket' })
   sockets.on('connection', (socket) => socket.send('from the server'))
@@ -125,7 +125,7 @@ t.test('WebSockets reach the peer below its path, and the server elsewhere', asy
   t.match(await once(open('/nothing'), 'error'), [{ message: /400/ }], 'as the server answers')
 })
 
-t.test('requests that offer another protocol are served with their body', async (t) => {
+t.test('requests that offer an upgrade to another protocol are served with their body', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const h2c = 'Host: localhost\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEA\r\n'
   const post = `${h2c}Content-Type: application/json\r\nContent-Length: 4\r\n`
@@ -135,7 +135,7 @@ t.test('requests that offer another protocol are served with their body', async 
   t.equal(peer.get('key'), true)
 })
 
-t.test('a body that follows the offer of another protocol later is served', async (t) => {
+t.test('a request that offers an upgrade is served even if its body arrives later', async (t) => {
   const server = createServer(echo)
   const peer = await mounted(t, server)
   const head = 'POST /x HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n'
@@ -147,7 +147,7 @@ t.test('a body that follows the offer of another protocol later is served', asyn
   t.match(await text(socket), /^HTTP\/1\.1 200 [^]*POST \/x true/)
 })
 
-t.test('the shouldUpgradeCallback of a server decides only outside the path of the peer', async (t) => {
+t.test("the server's shouldUpgradeCallback applies only outside the peer's path", async (t) => {
   const server = createServer(echo).on('upgrade', (_, socket) => socket.end('upgraded'))
   const isAsked = 'shouldUpgradeCallback' in server
   const peer = await mounted(t, server)
@@ -162,14 +162,14 @@ t.test('the shouldUpgradeCallback of a server decides only outside the path of t
   await t.resolves(once(live, 'open'))
 })
 
-t.test('a client that waits for 100 Continue gets it once', async (t) => {
+t.test('a client that expects 100 Continue receives it exactly once', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const head = 'Host: localhost\r\nContent-Type: application/json\r\nContent-Length: 4\r\nExpect: 100-continue\r\n'
   const put = `PUT /cluster/state/key HTTP/1.1\r\n${head}Authorization: ${authorization}\r\n\r\ntrue`
   t.match(await send(t, peer, put, / 204 /), /^HTTP\/1\.1 100 Continue\r\n\r\nHTTP\/1\.1 204 /)
 })
 
-t.test('HTTP/2 reaches the peer as well', async (t) => {
+t.test('HTTP/2 requests reach both the peer and the server', async (t) => {
   const certificates = certificatesOf('one')
   const server = createSecureServer(certificates, (_, response) => response.end('from the server'))
   const { port } = await mounted(t, server)
@@ -180,7 +180,7 @@ t.test('HTTP/2 reaches the peer as well', async (t) => {
   t.match(JSON.parse(await textOf('/cluster/peers')), [{ self: true }])
 })
 
-t.test('clients that break off at any point do no harm', async (t) => {
+t.test('the peer and the server survive clients that reset the connection at any point', async (t) => {
   const certificates = certificatesOf('one')
   const servers = [createServer(echo), createSecure(certificates, echo)]
   const peers = [await mounted(t, servers[0]!), await mounted(t, servers[1]!)]

@@ -62,7 +62,7 @@ async function share(t: Test, server: Server) {
 
 const openOf = (clients: readonly Client[]): Client[] => clients.filter(({ socket }) => !socket.destroyed)
 
-t.test('silent connections count against maxConnections, and keep their places', async (t) => {
+t.test('silent connections count toward maxConnections and are served once they send a request', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 2
   let drops = 0
@@ -82,7 +82,7 @@ t.test('silent connections count against maxConnections, and keep their places',
   }
 })
 
-t.test('a slow peer is not passed to the server, and frees the place that it had', async (t) => {
+t.test('a slow peer is not passed to the server, and releases its connection slot', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const { dial, greets, count, accepted } = await share(t, server)
@@ -93,7 +93,7 @@ t.test('a slow peer is not passed to the server, and frees the place that it had
   t.equal(accepted().length, 0)
 })
 
-t.test('maxConnections of 0 means what it means for a server with its own port', async (t) => {
+t.test('maxConnections = 0 behaves as it does for a server with its own port', async (t) => {
   const answersOf = async (client: Client): Promise<boolean> => {
     client.socket.write(request)
     await until(() => client.text !== '' || client.socket.destroyed)
@@ -112,7 +112,7 @@ t.test('maxConnections of 0 means what it means for a server with its own port',
 })
 
 for (const method of ['closeAllConnections', 'close'] as const) {
-  t.test(`${method} ends silent connections, old and new, and those with half a request line`, async (t) => {
+  t.test(`${method}() closes old and new silent connections, and those with a partial request line`, async (t) => {
     const server = createServer((_, response) => response.end('hello'))
     server.maxConnections = 2
     const { dial, count } = await share(t, server)
@@ -130,7 +130,7 @@ for (const method of ['closeAllConnections', 'close'] as const) {
   })
 }
 
-t.test('a peer connects to a server that is full, and to one that is closed', async (t) => {
+t.test('a peer can connect even if the server is full or closed', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const { dial, greets } = await share(t, server)
@@ -142,7 +142,7 @@ t.test('a peer connects to a server that is full, and to one that is closed', as
   t.ok(await greets(await dial()))
 })
 
-t.test('timeout ends a silent connection, or is an event for its listener', async (t) => {
+t.test("the server's timeout closes a silent connection, or emits timeout if there is a listener", async (t) => {
   const server = createServer().setTimeout(300)
   const { dial } = await share(t, server)
   const first = await dial()
@@ -153,7 +153,7 @@ t.test('timeout ends a silent connection, or is an event for its listener', asyn
   t.strictSame([first.text, second.text], ['', 'too slow'])
 })
 
-t.test('headersTimeout answers a silent connection with status 408', async (t) => {
+t.test('headersTimeout responds to a silent connection with status 408', async (t) => {
   // The long interval keeps the server's own timeout check from running.
   const server = createServer({ headersTimeout: 300, connectionsCheckingInterval: 600_000 })
   const client = await (await share(t, server)).dial()
@@ -161,7 +161,7 @@ t.test('headersTimeout answers a silent connection with status 408', async (t) =
   t.match(client.text, /^HTTP\/1\.1 408 /)
 })
 
-t.test('handshakeTimeout ends a silent connection', async (t) => {
+t.test('handshakeTimeout closes a silent connection', async (t) => {
   const server = createSecure({ ...certificatesOf('one'), handshakeTimeout: 300 })
   const failed = once(server, 'tlsClientError')
   const client = await (await share(t, server)).dial()
@@ -169,7 +169,7 @@ t.test('handshakeTimeout ends a silent connection', async (t) => {
   t.type((await failed)[0], Error)
 })
 
-t.test('blockList refuses clients, silent or not, and no peers', async (t) => {
+t.test('blockList rejects clients, including silent ones, but not peers', async (t) => {
   const blockList = new BlockList()
   blockList.addAddress('127.0.0.1')
   const server = Object.assign(

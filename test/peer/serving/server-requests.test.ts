@@ -33,43 +33,40 @@ async function serve(t: Test, listener: RequestListener) {
   return { peer, server, lines, request }
 }
 
-t.test(
-  'a stop waits for the requests of its server, and closes idle and upgraded connections without a report',
-  async (t) => {
-    const [arrived, release] = [deferred(), deferred()]
-    const large = Buffer.alloc(32 << 20)
-    const { peer, server, lines, request } = await serve(t, ({ url }, response) => {
-      if (url === '/events') response.write('data: 1\n\n')
-      else if (url !== '/slow') response.end(url === '/large' ? large : '')
-      else {
-        arrived.resolve()
-        void release.promise.then(() => work.request<string>('name')).then((name) => response.end(name))
-      }
-    })
-    const work = new Dispatcher(peer)
-    work.serve('name', () => 'tea')
-    server.on('upgrade', (_, socket) => socket.write('HTTP/1.1 101 Switching Protocols\r\n\r\n'))
-    const upgraded = connect(peer.port, '127.0.0.1')
-    upgraded.write('GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n')
-    const source = connect(peer.port, '127.0.0.1')
-    source.write('GET /events HTTP/1.1\r\nhost: a\r\naccept: text/event-stream\r\n\r\n')
-    await once(source, 'data')
-    const slow = request('/slow')
-    const [unread, idle] = await Promise.all([request('/large'), request('/'), once(upgraded, 'data'), arrived.promise])
-    const closed = Promise.all([once(idle.socket, 'close'), once(upgraded, 'close'), once(source, 'close')])
-    await text(idle)
-    const stopped = peer.stop({ grace: 60_000 })
-    await closed
-    t.equal((await request('/')).resume().headers.connection, 'close', 'a new client is served')
-    release.resolve()
-    t.strictSame([await text(await slow), (await slow).headers.connection], ['tea', 'close'])
-    t.equal((await buffer(unread)).length, large.length)
-    await stopped
-    t.strictSame([lines, server.listening], [[], false])
-  },
-)
+t.test('stop() waits for in-flight requests, and silently closes idle and upgraded connections', async (t) => {
+  const [arrived, release] = [deferred(), deferred()]
+  const large = Buffer.alloc(32 << 20)
+  const { peer, server, lines, request } = await serve(t, ({ url }, response) => {
+    if (url === '/events') response.write('data: 1\n\n')
+    else if (url !== '/slow') response.end(url === '/large' ? large : '')
+    else {
+      arrived.resolve()
+      void release.promise.then(() => work.request<string>('name')).then((name) => response.end(name))
+    }
+  })
+  const work = new Dispatcher(peer)
+  work.serve('name', () => 'tea')
+  server.on('upgrade', (_, socket) => socket.write('HTTP/1.1 101 Switching Protocols\r\n\r\n'))
+  const upgraded = connect(peer.port, '127.0.0.1')
+  upgraded.write('GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n')
+  const source = connect(peer.port, '127.0.0.1')
+  source.write('GET /events HTTP/1.1\r\nhost: a\r\naccept: text/event-stream\r\n\r\n')
+  await once(source, 'data')
+  const slow = request('/slow')
+  const [unread, idle] = await Promise.all([request('/large'), request('/'), once(upgraded, 'data'), arrived.promise])
+  const closed = Promise.all([once(idle.socket, 'close'), once(upgraded, 'close'), once(source, 'close')])
+  await text(idle)
+  const stopped = peer.stop({ grace: 60_000 })
+  await closed
+  t.equal((await request('/')).resume().headers.connection, 'close', 'a new client is served')
+  release.resolve()
+  t.strictSame([await text(await slow), (await slow).headers.connection], ['tea', 'close'])
+  t.equal((await buffer(unread)).length, large.length)
+  await stopped
+  t.strictSame([lines, server.listening], [[], false])
+})
 
-t.test('a stop cuts off and counts the requests that outlast its grace', async (t) => {
+t.test('stop() aborts and counts the requests that outlast the grace period', async (t) => {
   let count = 0
   const { peer, lines, request } = await serve(t, () => count++)
   const outcomes = Promise.allSettled([request('/'), request('/'), request('/')])
@@ -83,7 +80,7 @@ t.test('a stop cuts off and counts the requests that outlast its grace', async (
   t.match(lines, { length: 1, 0: /lost requests: 3\)$/ })
 })
 
-t.test('over HTTP/2, a stop ends the stream of an EventSource without a report', async (t) => {
+t.test('over HTTP/2, stop() closes an EventSource stream without logging a warning', async (t) => {
   const lines: string[] = []
   const server = createSecureServer(certificatesOf('one'), (_, response) => response.write('data: 1\n\n'))
   const peer = new Telepathine(0, [], { server, logger: loggerOf(lines) })

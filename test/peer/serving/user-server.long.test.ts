@@ -80,7 +80,7 @@ async function compare(t: Test, name: keyof typeof changes, check: (t: Test, por
   for (const { stop } of apps) t.equal(await stop(), 0)
 }
 
-t.test('an Express application becomes a peer by a few changed lines', (t) => {
+t.test('an Express application becomes a peer after changing a few lines', (t) => {
   return compare(t, 'express-app', async (t, port) => {
     t.match(await textOf(port, '/?name=you'), /^hello you from .*127\.0\.0\.1$/)
     const headers = { 'content-type': 'application/json' }
@@ -89,7 +89,7 @@ t.test('an Express application becomes a peer by a few changed lines', (t) => {
   })
 })
 
-t.test('a Socket.IO application becomes a peer by a few changed lines', (t) => {
+t.test('a Socket.IO application becomes a peer after changing a few lines', (t) => {
   return compare(t, 'socketio-app', async (t, port) => {
     t.equal(await textOf(port, '/'), 'a chat')
     for (const transports of [['polling'], ['websocket'], ['polling', 'websocket']]) {
@@ -103,7 +103,7 @@ t.test('a Socket.IO application becomes a peer by a few changed lines', (t) => {
   })
 })
 
-t.test('workers of node:cluster with the same port are refused', async (t) => {
+t.test('node:cluster workers cannot share a peer port, and the error explains the fix', async (t) => {
   const resultsOf = async (mode: string, kind = 'server'): Promise<string[]> => {
     const file = join(import.meta.dirname, '../fixtures/workers.js')
     const args = [...transpiled, file, String(await freePorts(1)), mode, kind]
@@ -142,7 +142,7 @@ async function textOf(port: number, path = '/', agent: Agent | false = false): P
   return text
 }
 
-t.test('Fastify shares the port of a peer', async (t) => {
+t.test("Fastify can share a peer's port", async (t) => {
   const apps = [fastify(), fastify({ forceCloseConnections: true })]
   for (const app of apps) {
     app.get('/', () => ({ hello: 'fastify' }))
@@ -160,7 +160,7 @@ t.test('Fastify shares the port of a peer', async (t) => {
   for (const app of apps) await app.close()
 })
 
-t.test('Nest shares the port of a peer', async (t) => {
+t.test("Nest can share a peer's port", async (t) => {
   class Greeter {
     hello(): string {
       return 'hello from Nest'
@@ -180,7 +180,7 @@ t.test('Nest shares the port of a peer', async (t) => {
   for (const app of apps) await (await app).close()
 })
 
-t.test('thousands of silent visitors neither disturb the cluster nor lose their connections', async (t) => {
+t.test('thousands of silent clients stay connected and do not disrupt the cluster', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   const [peer] = (await cluster(t, [server])) as [Telepathine]
   const visitors: Socket[] = []
@@ -198,7 +198,7 @@ t.test('thousands of silent visitors neither disturb the cluster nor lose their 
   t.equal(peer.rejections, 0)
 })
 
-t.test('behind nginx, peers restart one after the other without a lost request', without('nginx'), async (t) => {
+t.test('a rolling restart behind nginx loses no requests', without('nginx'), async (t) => {
   const app = express().get('/', (_, response) => void response.send('hello'))
   const servers = [createServer(app), createServer(app)]
   for (const server of servers) new IOServer(server).on('connection', (socket) => socket.emit('said', 'hello'))

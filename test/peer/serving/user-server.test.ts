@@ -89,19 +89,19 @@ for (const [name, options] of [
   })
 }
 
-t.test('HTTP shares the port of a cluster with certificates', async (t) => {
+t.test('HTTP can share the port of a cluster that uses the tls option', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   t.equal(await ask(await pair(t, server, { tls: certificatesOf('one') })), 'hello')
 })
 
-t.test('the server sees the address of its client, also with IPv6', async (t) => {
+t.test("the server sees the client's address over IPv6", async (t) => {
   const server = createServer(({ socket }, response) => response.end(socket.remoteAddress))
   const { port } = await pair(t, server, { address: '::1' })
   const [answer] = (await once(get({ host: '::1', port, agent: false }), 'response')) as [NodeJS.ReadableStream]
   t.equal(String((await once(answer, 'data'))[0]), '::1')
 })
 
-t.test('HTTP/2 shares the port', async (t) => {
+t.test("an HTTP/2 server can share a peer's port", async (t) => {
   const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('hello'))
   const peer = await pair(t, server, { network })
   const session = connectHTTP2(`https://127.0.0.1:${peer.port}`, { ca })
@@ -110,7 +110,7 @@ t.test('HTTP/2 shares the port', async (t) => {
   session.close()
 })
 
-t.test('the server reports the port as its own, until the peer stops', async (t) => {
+t.test("the server reports the peer's port as its own until the peer stops", async (t) => {
   const server = createServer()
   const peer = new Telepathine(0, [], { server })
   t.teardown(() => peer.stop())
@@ -133,7 +133,7 @@ t.test('the server reports the port as its own, until the peer stops', async (t)
   t.ok(server.listening)
 })
 
-t.test('a server is free again when its peer finds the port taken', async (t) => {
+t.test('the server can be reused after the peer fails to start with EADDRINUSE', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   t.teardown(() => taken.close())
   await once(taken, 'listening')
@@ -145,7 +145,7 @@ t.test('a server is free again when its peer finds the port taken', async (t) =>
   server.close()
 })
 
-t.test('connections outlast the peer, and serve its next incarnation', async (t) => {
+t.test('keep-alive connections survive a shutdown and restart of the peer', async (t) => {
   const sockets = new Set<Socket>()
   const server = createServer((request, response) => {
     sockets.add(request.socket)
@@ -164,7 +164,7 @@ t.test('connections outlast the peer, and serve its next incarnation', async (t)
   t.equal(await ask(peer), 'hello')
 })
 
-t.test('close waits for requests under way, closes idle connections, and leaves the peer running', async (t) => {
+t.test('close() waits for in-flight requests, closes idle connections and leaves the peer running', async (t) => {
   const answers: ServerResponse[] = []
   const server = createServer((_, response) => void answers.push(response))
   const peer = await pair(t, server)
@@ -186,7 +186,7 @@ t.test('close waits for requests under way, closes idle connections, and leaves 
   t.equal(peer.livePeers().length, 1)
 })
 
-long('requests of any size arrive whole, in one piece or many', async (t) => {
+long('requests of any size arrive intact, however they are split into chunks', async (t) => {
   const digest = (bytes: Iterable<Uint8Array>) => {
     const hash = createHash('sha256')
     for (const each of bytes) hash.update(each)
@@ -217,7 +217,7 @@ long('requests of any size arrive whole, in one piece or many', async (t) => {
   }
 })
 
-t.test('a client can close its side before the answer, as with any server', async (t) => {
+t.test('a client can half-close its connection and still receive the response', async (t) => {
   const server = createServer(({ socket }, response) => {
     socket.on('end', () => setImmediate(() => response.end('complete')))
   })
@@ -230,7 +230,7 @@ t.test('a client can close its side before the answer, as with any server', asyn
   t.match(text, /complete/)
 })
 
-t.test('bad requests and failed handshakes are events of the server, not rejections of the peer', async (t) => {
+t.test('bad requests and failed handshakes emit server events and are not counted as rejections', async (t) => {
   const plain = createServer()
   const peer = await pair(t, plain)
   const bad = connect(peer.port, '127.0.0.1').end('PROPFIND nothing')
@@ -244,7 +244,7 @@ t.test('bad requests and failed handshakes are events of the server, not rejecti
   t.equal(peer.rejections + other.rejections, 0)
 })
 
-t.test('the time limits of the server hold for slow requests', async (t) => {
+t.test("the server's timeouts apply to slow requests", async (t) => {
   const server = createServer({ headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 })
   const { port } = await pair(t, server)
   const client = connect(port, '127.0.0.1')
@@ -253,7 +253,7 @@ t.test('the time limits of the server hold for slow requests', async (t) => {
   client.destroy()
 })
 
-t.test('maxConnections of the server holds for its clients, not for peers', async (t) => {
+t.test("the server's maxConnections applies to clients but not to peers", async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const peer = await pair(t, server)
@@ -266,7 +266,7 @@ t.test('maxConnections of the server holds for its clients, not for peers', asyn
   t.equal(peer.livePeers().length, 1)
 })
 
-t.test('sockets of clients get the settings of the server', async (t) => {
+t.test("client sockets use the server's keepAlive, noDelay and highWaterMark settings", async (t) => {
   const settings = { keepAlive: true, keepAliveInitialDelay: 7_000, noDelay: false, highWaterMark: 1_234 }
   const server = createServer(settings, (request, response) => {
     const marks = [request.socket.readableHighWaterMark, request.readableHighWaterMark, response.writableHighWaterMark]
@@ -280,7 +280,7 @@ t.test('sockets of clients get the settings of the server', async (t) => {
   t.ok(noDelay().some(({ args }) => args[0] === false))
 })
 
-t.test('the TCP socket of an HTTPS client refers to the server of the user', async (t) => {
+t.test("socket.server is the user's server for HTTPS connections", async (t) => {
   const server = createSecure(certificatesOf('one'), (_, response) => response.end())
   const connected = once(server, 'connection')
   await ask(await pair(t, server), { secure: true })

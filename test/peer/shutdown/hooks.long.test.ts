@@ -41,7 +41,7 @@ async function withApp(t: Test, program: string) {
   }
 }
 
-t.test('an app finishes its task within the grace, and then ends', async (t) => {
+t.test('an app finishes its task within the grace period and then exits', async (t) => {
   const { peer, ask, notes, release, losses } = await withApp(
     t,
     `module.exports = () => (note(process.pid), block(), 'done')`,
@@ -55,7 +55,7 @@ t.test('an app finishes its task within the grace, and then ends', async (t) => 
 })
 
 for (const first of ['peer', 'host']) {
-  t.test(`a second stop does not end the task that the stop of the ${first} waits for`, async (t) => {
+  t.test(`a second stop() does not abort the task that ${first}.stop() is waiting for`, async (t) => {
     const slow = `module.exports = () => (note('begun'), block(), new Promise((r) => setTimeout(r, 100, 'done')))`
     const { peer, host, ask, notes, release } = await withApp(t, slow)
     const answer = ask(1)
@@ -72,7 +72,7 @@ const programs = {
   listener: `process.on('message', ({ id }) => (note(id), block(), process.send(id)))`,
 }
 for (const [kind, program] of Object.entries(programs)) {
-  t.test(`a ${kind} that computes begins no task after the grace, and can still clean up`, async (t) => {
+  t.test(`a CPU-bound ${kind} starts no task after the grace period, and can still clean up`, async (t) => {
     const cleanUp = `process.on('SIGTERM', () => (note('clean'), process.exit()))`
     const { peer, work, ask, notes, release, losses } = await withApp(t, `${cleanUp}\n${program}`)
     // The large tasks fill the IPC channel, so their cancellations are queued behind them.
@@ -84,7 +84,7 @@ for (const [kind, program] of Object.entries(programs)) {
 }
 
 for (const timeoutMS of [1, 1_000]) {
-  t.test(`a blocked app is gone when a stop with a timeoutMS of ${timeoutMS} resolves`, async (t) => {
+  t.test(`a blocked app has exited by the time stop() with a timeoutMS of ${timeoutMS} resolves`, async (t) => {
     const { peer, ask, notes } = await withApp(t, `module.exports = () => (note(process.pid), block())`)
     const answer = ask(1)
     await until(() => notes().length === 1)
@@ -94,7 +94,7 @@ for (const timeoutMS of [1, 1_000]) {
   })
 }
 
-t.test('a stop with grace shares the last change of a file', async (t) => {
+t.test('stop() with a grace period replicates the last file change', async (t) => {
   const [from, to] = [await tempFolder(t), await tempFolder(t)]
   const sender = await served(t)
   const receiver = await served(t, {}, [sender.name])

@@ -41,7 +41,7 @@ function lossesOf(peer: Telepathine): Record<string, number> {
 
 const never = (): Promise<never> => new Promise(() => undefined)
 
-t.test('on the last peer, a finishing job can call, enqueue, and use entities and actors', async (t) => {
+t.test('while the last peer shuts down, a running job can call, enqueue and use entities and actors', async (t) => {
   const { sim, peer, work, sleep, stop, lines } = await clusterOf(1)
   const accounts = new Entities(work, account)
   const run = async (): Promise<number> => {
@@ -76,7 +76,7 @@ t.test('on the last peer, a finishing job can call, enqueue, and use entities an
   await t.rejects(work.request('double', 1), { message: /dispatcher was stopped/ })
 })
 
-t.test('the drain serves on; its end aborts leaders, and sends new work to other peers', async (t) => {
+t.test('a draining peer keeps serving; after the drain, leaders abort and new work goes elsewhere', async (t) => {
   const { sim, peer, work, other, sleep, lines } = await clusterOf(2)
   let isLeading = false
   work.lead('chief', async ({ signal }) => {
@@ -101,7 +101,7 @@ t.test('the drain serves on; its end aborts leaders, and sends new work to other
   t.strictSame([await slow, lines], ['done', []])
 })
 
-t.test('a grace that is too short reports what it aborts, and returns what has not begun', async (t) => {
+t.test('when the grace period expires, aborted work is reported and unstarted work is handed back', async (t) => {
   const { sim, peer, work, other, stop, lines } = await clusterOf(2)
   const stuck = defineEntity('stuck', { methods: { never } })
   t.equal(new Entities(work, stuck).stats.open, 0)
@@ -129,7 +129,7 @@ t.test('a grace that is too short reports what it aborts, and returns what has n
   t.match(await other.work.queues(), [{ name: 'job', waiting: 5, running: 0 }])
 })
 
-t.test('the last host begins no waiting call of an entity after the grace', async (t) => {
+t.test('the last host does not start a queued entity call after the grace period', async (t) => {
   const { sim, peer, work, sleep, stop } = await clusterOf(1)
   let begun = 0
   const slow = new Entities(work, defineEntity('slow', { methods: { run: () => sleep(7_000 * ++begun) } }))
@@ -140,7 +140,7 @@ t.test('the last host begins no waiting call of an entity after the grace', asyn
   t.strictSame([begun, lossesOf(peer)], [1, { calls: 1 }])
 })
 
-t.test('a loop of calls outside handlers does not use up the grace', async (t) => {
+t.test('a loop of calls made outside any handler does not use up the grace period', async (t) => {
   const { work, sleep, stop, lines } = await clusterOf(1)
   const accounts = new Entities(work, account)
   work.serve('slow', () => sleep(30))
@@ -161,7 +161,7 @@ t.test('a loop of calls outside handlers does not use up the grace', async (t) =
   t.strictSame(lines, [])
 })
 
-t.test('a second stop joins the first, and can shorten its grace', async (t) => {
+t.test('a second stop() joins the first and can shorten its grace period', async (t) => {
   const { sim, peer, work, stop } = await clusterOf(1)
   work.serve('job', never, { durable: true })
   await work.enqueue('job')
@@ -236,7 +236,7 @@ const stopPairs: Record<string, [Stop, Stop]> = {
 }
 
 for (const [kind, build] of Object.entries(slowLayers)) {
-  t.test(`a second stop does not end the ${kind} that the first waits for`, async (t) => {
+  t.test(`a second stop() does not abort the ${kind} that the first is waiting for`, async (t) => {
     for (const [order, [first, second]] of Object.entries(stopPairs)) {
       const cluster = await clusterOf(2)
       const { sim, lines } = cluster
@@ -258,7 +258,7 @@ for (const [kind, build] of Object.entries(slowLayers)) {
   })
 }
 
-t.test('a dispatcher keeps its queue for the job that the stop of another one waits for', async (t) => {
+t.test('a dispatcher keeps its queue open for a job that another stopping dispatcher is awaiting', async (t) => {
   const { sim, peer, queue, work, other, sleep, lines } = await clusterOf(2)
   const second = new Dispatcher(peer, { queue })
   second.serve('slow', () => sleep(2_000).then(() => 'done'), { durable: true })
@@ -269,7 +269,7 @@ t.test('a dispatcher keeps its queue for the job that the stop of another one wa
   t.strictSame([(await other.work.job(token))?.state, lines], ['done', []])
 })
 
-t.test('a dispatcher waits for the calls of a withdrawn service, within its grace', async (t) => {
+t.test("a dispatcher waits for a withdrawn service's calls, up to its grace period", async (t) => {
   for (const [grace, expected] of [
     [10_000, 'done'],
     [500, 'failed'],
@@ -301,7 +301,7 @@ t.test('a dispatcher does not wait for a withdrawn job once its peer has stopped
   t.ok(hasStopped)
 })
 
-t.test('a stop of entities does not end the method that their stopping dispatcher waits for', async (t) => {
+t.test('entities.stop() does not abort a method that the stopping dispatcher is waiting for', async (t) => {
   const cluster = await clusterOf(2)
   const { sim, work, other } = cluster
   slowLayers['call']!(cluster)
@@ -314,7 +314,7 @@ t.test('a stop of entities does not end the method that their stopping dispatche
   t.strictSame(await results, ['done', 'done'])
 })
 
-t.test('a handler can stop a layer of its own during the grace', async (t) => {
+t.test('a handler can stop a layer that it created during the grace period', async (t) => {
   const { sim, peer, work, other, sleep, stop } = await clusterOf(2)
   work.serve('brief', async () => {
     await using _work = new Dispatcher(peer)
@@ -328,7 +328,7 @@ t.test('a handler can stop a layer of its own during the grace', async (t) => {
   t.equal(await answer, 'done')
 })
 
-t.test('a grace of the peer shortens its wait for a layer that stops', async (t) => {
+t.test("the peer's grace option shortens its wait for a layer that is already stopping", async (t) => {
   const { sim, peer, work, other, stop } = await clusterOf(2)
   work.serve('stuck', never)
   await sim.run(500)
@@ -340,7 +340,7 @@ t.test('a grace of the peer shortens its wait for a layer that stops', async (t)
   t.ok((await stop({ grace: 0 })) < 1_000)
 })
 
-t.test('a stop ends if a handler awaits it, and a handler that only begins it gets its answer out', async (t) => {
+t.test('stop() finishes even if a handler awaits it, and a handler that only calls it can respond', async (t) => {
   const { sim, peer, work, other, stop } = await clusterOf(2)
   let hasEnded = false
   work.serve('await', () => peer.stop({ grace: 1_000 }).then(() => (hasEnded = true)))
@@ -352,7 +352,7 @@ t.test('a stop ends if a handler awaits it, and a handler that only begins it ge
   await stop()
 })
 
-t.test('a stop with grace during the start ends the layers, and a start during a stop ends that', async (t) => {
+t.test('stop() with grace during startup stops the layers, and start() cuts a shutdown short', async (t) => {
   const { sim, peer, work, queue } = await clusterOf(1)
   work.serve('job', never, { durable: true })
   await work.enqueue('job')
@@ -371,7 +371,7 @@ t.test('a stop with grace during the start ends the layers, and a start during a
   t.throws(() => second.serve('late', () => 1), { code: 'ERR_STOPPED' })
 })
 
-t.test('a servent finishes its running job and closes', async (t) => {
+t.test('a servent finishes its running job and closes on shutdown', async (t) => {
   const { sim, peer, other, sleep, stop, lines } = await clusterOf(2)
   const [first, second] = [new Servent({ peer }).listen(), new Servent({ peer: other.peer }).listen()]
   const data: unknown[] = []
@@ -384,7 +384,7 @@ t.test('a servent finishes its running job and closes', async (t) => {
   t.strictSame([data, first.listening, lines], [['done'], false, []])
 })
 
-t.test('the last host reports the states in memory that it drops', async (t) => {
+t.test('the last host reports the in-memory entity states that it drops', async (t) => {
   const sim = new Simulation({ peers: 1 })
   const peer = sim.peers[0]!
   const accounts = new Entities(new Dispatcher(peer), account)
@@ -395,7 +395,7 @@ t.test('the last host reports the states in memory that it drops', async (t) => 
   t.strictSame(lossesOf(peer), { states: 3 })
 })
 
-t.test('the only agent stops under a flood of pushes, and none is lost or runs twice', async (t) => {
+t.test('stopping the only agent during a flood of pushes neither loses nor duplicates any', async (t) => {
   const stops = [
     (agent: Agent, peer: Telepathine) => agent.stop({ grace: 0 }).then(() => peer.stop()),
     (agent: Agent, peer: Telepathine) => agent.stop().then(() => peer.stop()),
@@ -428,7 +428,7 @@ t.test('the only agent stops under a flood of pushes, and none is lost or runs t
   t.strictSame([ran.length, new Set(ran).size, lines], [pushed, pushed, []])
 })
 
-t.test('a program hears of failed attempts and dead letters, and the report names job and error', async (t) => {
+t.test('failed attempts and dead letters emit events, and the log names the job and the error', async (t) => {
   const { sim, peer, work, lines } = await clusterOf(1)
   const events: [string, FailedJob][] = []
   const error = new Error('no such address')

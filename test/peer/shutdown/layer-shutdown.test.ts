@@ -19,7 +19,7 @@ async function setUp() {
 const earlierStops = { alone: undefined, 'in the drain of its peer': { drainMS: 5_000, grace: 20_000 } }
 
 for (const [when, earlier] of Object.entries(earlierStops)) {
-  t.test(`a dispatcher that stops ${when} takes no outside work, and serves its running job`, async (t) => {
+  t.test(`a dispatcher that stops ${when} accepts no new work, but serves its running job's calls`, async (t) => {
     const { sim, peer, work, other, sleep } = await setUp()
     const typeOf = (name: string) => defineEntity('who', { methods: { ask: () => name } })
     const [, entities] = [new Entities(work, typeOf('first')), new Entities(other, typeOf('second'))]
@@ -40,7 +40,7 @@ for (const [when, earlier] of Object.entries(earlierStops)) {
   })
 }
 
-t.test('an agent that stops in the drain serves only its own process, until it is idle', async (t) => {
+t.test('an agent stopped during the drain serves only its own process, until it is idle', async (t) => {
   const { sim, peer, sleep } = await setUp()
   class Who extends Actor {
     static override expose = ['index']
@@ -65,7 +65,7 @@ t.test('an agent that stops in the drain serves only its own process, until it i
   for (const results of await Promise.all(elsewhere)) t.same(results, { [second.identity]: 'done' })
 })
 
-t.test('jobs use all entities while the dispatchers of all hosts stop together', async (t) => {
+t.test("running jobs can use all entities while every host's dispatcher is stopping", async (t) => {
   const { sim, work, other, third, sleep } = await setUp()
   const type = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
   const sums: number[] = []
@@ -84,7 +84,7 @@ t.test('jobs use all entities while the dispatchers of all hosts stop together',
 })
 
 for (const jobMs of [1_900, 60_000]) {
-  t.test(`entities store what their close hooks change, although a job of ${jobMs} ms uses up the grace`, async (t) => {
+  t.test(`changes made by close hooks are saved even if a ${jobMs} ms job uses up the grace period`, async (t) => {
     const { sim, work, other, sleep } = await setUp()
     const close = (entity) => sleep(500).then(() => (entity.state = 'closed'))
     const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
@@ -100,7 +100,7 @@ for (const jobMs of [1_900, 60_000]) {
   })
 }
 
-t.test('the last host of entities serves the peer that a handler of its stopping dispatcher waits for', async (t) => {
+t.test('the last entity host still serves a peer that one of its handlers awaits during shutdown', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   const type = defineEntity('item', { methods: { price: () => 7 } })
   const [, items] = [new Entities(work, type), new Entities(other, type, { host: false })]
@@ -114,7 +114,7 @@ t.test('the last host of entities serves the peer that a handler of its stopping
   t.equal(await answer, 7)
 })
 
-t.test('states in memory stay with a busy dispatcher that stops, when the other host ends sooner', async (t) => {
+t.test('a busy, stopping dispatcher keeps in-memory entity state if the other host exits first', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [work, other] = sim.peers.map((peer) => new Dispatcher(peer))
   const type = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
@@ -139,7 +139,7 @@ for (const [url, methodMs, limit] of [
   [undefined, 20, 'timeoutMS'],
   ['memory:', 1_500, 'grace'],
 ] as const) {
-  t.test(`methods of ${methodMs} ms move to a late successor, before another call uses up the ${limit}`, async (t) => {
+  t.test(`entities with ${methodMs} ms methods move to a late host before another call uses up ${limit}`, async (t) => {
     const sim = new Simulation({ peers: 3 })
     const queue = url && (await openQueue(url))
     const [work, next, caller] = sim.peers.map((peer) => new Dispatcher(peer, { queue }))
@@ -166,7 +166,7 @@ for (const [url, methodMs, limit] of [
 }
 
 for (const timeoutMS of [1_000, 5_000, 20_000]) {
-  t.test(`a call and a method that fit into a timeout of ${timeoutMS} ms finish`, async (t) => {
+  t.test(`a call and an entity method finish if they fit within a shutdown timeout of ${timeoutMS} ms`, async (t) => {
     const { sim, peer, work, other, sleep } = await setUp()
     const run = () => sleep(timeoutMS - 200).then(() => 'done')
     const type = defineEntity('slow', { state: () => 0, methods: { run } })
@@ -183,7 +183,7 @@ for (const timeoutMS of [1_000, 5_000, 20_000]) {
   })
 }
 
-t.test('a peer whose timeout a layer has used up waits one more second for confirmations', async (t) => {
+t.test('a peer waits one extra second for confirmations if a layer has used up its timeout', async (t) => {
   const { sim, peer, work, sleep } = await setUp()
   work.serve('slow', () => sleep(60_000))
   void work.request('slow').catch(() => undefined)
@@ -196,7 +196,7 @@ t.test('a peer whose timeout a layer has used up waits one more second for confi
   t.equal(Math.round((sim.now() - began) / 1_000), 11)
 })
 
-t.test('idle entities move although a withdrawal uses up the timeout of their peer', async (t) => {
+t.test("idle entities are handed off even if withdrawing a service uses up the peer's timeout", async (t) => {
   const { sim, peer, work, other, sleep } = await setUp()
   const close = (entity) => sleep(4_000).then(() => (entity.state = 'closed'))
   const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
@@ -213,7 +213,7 @@ t.test('idle entities move although a withdrawal uses up the timeout of their pe
   t.equal(states.filter((state) => state === 'closed').length, open)
 })
 
-t.test('a job that waits for a call keeps its attempt when the grace of both ends', async (t) => {
+t.test('a job that is awaiting a call does not lose an attempt when the grace period expires', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   work.serve('slow', () => sleep(20_000))
   work.serve('job', () => work.request('slow'), { durable: true })
@@ -224,7 +224,7 @@ t.test('a job that waits for a call keeps its attempt when the grace of both end
   t.match(await other.queues(), [{ waiting: 1, running: 0, dead: 0 }])
 })
 
-t.test('a job is aborted at the end of the grace, although the queue does not answer', async (t) => {
+t.test('a job is aborted when the grace period expires, even if the queue is unresponsive', async (t) => {
   const { sim, queue, peer, work, other, sleep } = await setUp()
   let signal: AbortSignal | undefined
   work.serve('job', (_, call) => ((signal = call.signal), sleep(60_000)), { durable: true })
@@ -239,7 +239,7 @@ t.test('a job is aborted at the end of the grace, although the queue does not an
   t.ok(hasStopped)
 })
 
-t.test('a repeated stop accepts any argument', async (t) => {
+t.test('a second stop() ignores an invalid argument and returns the same promise', async (t) => {
   const { sim, peer, work } = await setUp()
   for (const layer of [new Agent(peer), new Mapper(peer), { stop: work.serve('echo', String) }, work]) {
     const stopped = layer.stop()

@@ -15,7 +15,7 @@ async function cutOff(): Promise<{ sim: Simulation; peer: Telepathine; other: Te
   return { sim, peer, other }
 }
 
-t.test('with timeoutMS, stop() rejects at that time and names the peers that have not confirmed', async (t) => {
+t.test('stop() rejects after timeoutMS and names the peers that have not confirmed its writes', async (t) => {
   for (const drainMS of [0, 100]) {
     const { sim, peer, other } = await cutOff()
     const began = sim.now()
@@ -29,7 +29,7 @@ t.test('with timeoutMS, stop() rejects at that time and names the peers that hav
   }
 })
 
-t.test('without it, stop() resolves after ten seconds with a warning', async (t) => {
+t.test('without timeoutMS, stop() resolves after 10 s and warns about unconfirmed writes', async (t) => {
   const { sim, peer } = await cutOff()
   const began = sim.now()
   const warnings = await warningsOf(() => peer.stop())
@@ -37,7 +37,7 @@ t.test('without it, stop() resolves after ten seconds with a warning', async (t)
   t.match(warnings, [/did not confirm its last writes/])
 })
 
-t.test('a peer can write right after it is started again, also while it still leaves', async (t) => {
+t.test('a peer can write immediately after a restart, even if its shutdown is still in progress', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const [peer, other] = sim.peers as [Telepathine, Telepathine]
@@ -54,13 +54,13 @@ t.test('a peer can write right after it is started again, also while it still le
   t.strictSame(heard, [0, 0.3, 100])
 })
 
-t.test('a test with a clock of its own can await stop() without advancing it', async (t) => {
+t.test('stop() resolves under a custom clock that the test does not advance', async (t) => {
   const [peer] = (await new World().cluster(2)) as [Telepathine]
   peer.set('key', 'value')
   await t.resolves(peer.stop())
 })
 
-t.test('a writer that stops still learns that a peer leaves out its last write', async (t) => {
+t.test('a stopping writer still emits peer:rejected if its last write is too large for a peer', async (t) => {
   const world = new World()
   const [writer] = (await world.cluster(1)) as [Telepathine]
   await world.settle(world.peer(0, [writer.name], { maxValueBytes: 1_000 }).start().joined())
@@ -73,7 +73,7 @@ t.test('a writer that stops still learns that a peer leaves out its last write',
   await world.stop()
 })
 
-t.test('events that arrive while a peer stops are heard after its next start, once', async (t) => {
+t.test('events that arrive during shutdown are delivered exactly once after a restart', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const [peer, other] = sim.peers as [Telepathine, Telepathine]
@@ -92,7 +92,7 @@ t.test('events that arrive while a peer stops are heard after its next start, on
   t.strictSame(heard, [1, 2, 3])
 })
 
-t.test('addPeer finds a peer that has left and runs again', async (t) => {
+t.test('addPeer() reconnects to a peer that left and has restarted', async (t) => {
   const world = new World()
   const [first, second] = (await world.cluster(2)) as [Telepathine, Telepathine]
   await world.settle(second.stop())
@@ -123,7 +123,7 @@ async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; pee
   return { sim, peer, seen }
 }
 
-t.test('a peer runs on until its layers are ready to stop, however often stop() is called', async (t) => {
+t.test('a peer keeps running until its layers have flushed, even if stop() is called repeatedly', async (t) => {
   for (const drainMS of [0, 100]) {
     const { peer, seen } = await withLayer(300)
     await Promise.all([peer.stop({ drainMS }), peer.stop(), peer.stop({ drainMS })])
@@ -131,7 +131,7 @@ t.test('a peer runs on until its layers are ready to stop, however often stop() 
   }
 })
 
-t.test('a peer whose layers have nothing pending begins to stop within the call', async (t) => {
+t.test('shutdown starts synchronously if no layer has anything to flush', async (t) => {
   const { peer, seen } = await withLayer(undefined)
   const stopped = peer.stop()
   t.strictSame(seen, ['before', 'stopping'])
@@ -139,7 +139,7 @@ t.test('a peer whose layers have nothing pending begins to stop within the call'
   await stopped
 })
 
-t.test('the layers and the leave share the time of a stop', async (t) => {
+t.test('timeoutMS covers both flushing the layers and leaving the cluster', async (t) => {
   const { sim, peer, seen } = await withLayer(60_000)
   sim.partition([0], [1])
   peer.set('key', 'value')
@@ -149,13 +149,13 @@ t.test('the layers and the leave share the time of a stop', async (t) => {
   t.strictSame(seen, ['before', 'stopping', 'stop'])
 })
 
-t.test('a layer that is never ready leaves time for the leave', async (t) => {
+t.test('a layer that does not finish flushing still leaves the peer time to leave the cluster', async (t) => {
   const { peer } = await withLayer(60_000)
   const stopped = peer.stop({ timeoutMS: 700 })
   await t.resolves(stopped)
 })
 
-t.test('a start ends the wait for the layers, and the peer runs again', async (t) => {
+t.test('start() during shutdown stops waiting for the layers and restarts the peer', async (t) => {
   const { sim, peer, seen } = await withLayer(60_000)
   void peer.stop()
   peer.start()
@@ -164,7 +164,7 @@ t.test('a start ends the wait for the layers, and the peer runs again', async (t
   t.strictSame(sim.peers[1]!.livePeers(), [peer.name])
 })
 
-t.test('a stop that cancels a restart does not repeat the error of the stop before', async (t) => {
+t.test("cancelling a restart with stop() does not reject with the previous shutdown's error", async (t) => {
   const { peer } = await cutOff()
   await t.rejects(peer.stop({ timeoutMS: 700 }), { code: 'ERR_TIMEOUT' })
   void peer.start().stop()

@@ -53,7 +53,7 @@ async function holding(t: Test, ...seeds: string[]) {
   return { peer, finish: () => (held[0]?.end(), answer) }
 }
 
-t.test('a drain ends each connection after its answer, until the next start', async (t) => {
+t.test('during a drain, each connection is closed after its response, until the peer restarts', async (t) => {
   const { peer, finish } = await holding(t)
   void peer.stop({ drainMS: grace })
   t.strictSame([await finish(), await ask(peer, '/'), await ask(peer, '/')], ['200 close', '200 close', '200 close'])
@@ -61,7 +61,7 @@ t.test('a drain ends each connection after its answer, until the next start', as
   t.equal(await ask(await peer.start().ready(), '/'), '200 keep-alive')
 })
 
-t.test('a request during the grace is served and closes the port, but a health check leaves it open', async (t) => {
+t.test("during the grace period, a request is served and closes the port, but a health check doesn't", async (t) => {
   const { peer, finish } = await holding(t)
   const stopped = peer.stop({ grace })
   for (let i = 0; i < 20; i++) t.equal(await ask(peer, '/own/readyz'), '503 close')
@@ -71,7 +71,7 @@ t.test('a request during the grace is served and closes the port, but a health c
   await stopped
 })
 
-t.test('the port closes before the layers do, also without a request during the grace', async (t) => {
+t.test('the port closes before the layers do, even without a request during the grace period', async (t) => {
   const { peer, finish } = await holding(t)
   await finish()
   let late = ''
@@ -80,7 +80,7 @@ t.test('the port closes before the layers do, also without a request during the 
   t.equal(late, 'ECONNREFUSED')
 })
 
-t.test('a connection from before the stop can send its first request after the port has closed', async (t) => {
+t.test('a connection opened before shutdown can send its first request after the port has closed', async (t) => {
   const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('served'))
   const peer = await started(t, { server })
   const socket = connectTLS({ port: peer.port, host: '127.0.0.1', rejectUnauthorized: false })
@@ -92,7 +92,7 @@ t.test('a connection from before the stop can send its first request after the p
   await stopped
 })
 
-t.test('a connection that stays silent does not use up the grace', async (t) => {
+t.test('a connection that sends nothing does not use up the grace period', async (t) => {
   const { peer, finish } = await holding(t)
   const socket = connect(peer.port, '127.0.0.1').resume()
   await once(socket, 'connect')
@@ -100,7 +100,7 @@ t.test('a connection that stays silent does not use up the grace', async (t) => 
   await t.resolves(Promise.all([peer.stop({ grace }), once(socket, 'close')]))
 })
 
-t.test('a stop waits for a request to its own routes whose body is still under way', async (t) => {
+t.test("stop() waits for a request to the peer's own routes whose body is still in flight", async (t) => {
   const peer = await started(t, { http: true })
   new Dispatcher(peer).serve('echo', (input) => input)
   const headers = { ...post.headers, expect: '100-continue' }
@@ -114,7 +114,7 @@ t.test('a stop waits for a request to its own routes whose body is still under w
   await stopped
 })
 
-t.test('peers that join after the port has closed reach the peer, and see it leave', async (t) => {
+t.test('a peer that joins after the port has closed connects to the stopping peer and sees it leave', async (t) => {
   const seed = await started(t, {})
   const { peer, finish } = await holding(t, seed.name)
   const reasons: string[] = []

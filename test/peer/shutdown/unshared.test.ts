@@ -23,29 +23,32 @@ async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[
 
 for (const [kind, write] of Object.entries(writes)) {
   for (const seeds of ['list', 'function']) {
-    t.test(`a stop warns of ${kind} before ready(), and delivers it afterwards, with a seed ${seeds}`, async (t) => {
-      const world = new World()
-      const servers = await world.cluster(2)
-      let arrivals = 0
-      for (const server of servers) {
-        server.hear('event', () => arrivals++)
-        server.on('set', () => arrivals++)
-        server.map('map').on('change', () => arrivals++)
-        server.counter('counter').on('change', () => arrivals++)
-      }
-      const names = [servers[0]!.name]
-      for (const isReady of [false, true]) {
-        const peer = world.peer(0, seeds === 'list' ? names : () => names).start()
-        if (isReady) await world.settle(peer.ready())
-        write(peer)
-        t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [[advice], 0])
-      }
-      await world.stop()
-    })
+    t.test(
+      `stop() warns about ${kind} written before ready(), and delivers one written after (seed ${seeds})`,
+      async (t) => {
+        const world = new World()
+        const servers = await world.cluster(2)
+        let arrivals = 0
+        for (const server of servers) {
+          server.hear('event', () => arrivals++)
+          server.on('set', () => arrivals++)
+          server.map('map').on('change', () => arrivals++)
+          server.counter('counter').on('change', () => arrivals++)
+        }
+        const names = [servers[0]!.name]
+        for (const isReady of [false, true]) {
+          const peer = world.peer(0, seeds === 'list' ? names : () => names).start()
+          if (isReady) await world.settle(peer.ready())
+          write(peer)
+          t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [[advice], 0])
+        }
+        await world.stop()
+      },
+    )
   }
 }
 
-t.test('a cancelled restart warns once of all kinds, and the next start delivers them', async (t) => {
+t.test('a cancelled restart warns once for all kinds of writes, and the next start delivers them', async (t) => {
   const world = new World()
   const [peer, other] = (await world.cluster(2)) as [Telepathine, Telepathine]
   let heard = 0
@@ -58,7 +61,7 @@ t.test('a cancelled restart warns once of all kinds, and the next start delivers
   await world.stop()
 })
 
-t.test('a cancelled start is quiet without another peer, or without a write of the program', async (t) => {
+t.test('a cancelled start does not warn if there is no other peer or the user has written nothing', async (t) => {
   const world = new World()
   for (const seeds of [[], ['127.0.0.1:9000']]) {
     const alone = world.peer(9000, seeds).start()
@@ -72,7 +75,7 @@ t.test('a cancelled start is quiet without another peer, or without a write of t
   t.strictSame(await remediesOfStop(world, peer), [])
 })
 
-t.test('a cancelled restart is quiet about the writes that the stop before it delivers', async (t) => {
+t.test('a cancelled restart does not warn about writes that the previous shutdown delivers', async (t) => {
   const world = new World()
   const [, peer] = (await world.cluster(2)) as [Telepathine, Telepathine]
   peer.set('key', 1)
@@ -81,7 +84,7 @@ t.test('a cancelled restart is quiet about the writes that the stop before it de
   await world.stop()
 })
 
-t.test('a peer that has run blames its absent seed', async (t) => {
+t.test('a peer that stops after ready() blames its unreachable seed for undelivered writes', async (t) => {
   const world = new World()
   const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start().ready())
   peer.say('event')

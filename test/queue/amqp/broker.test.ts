@@ -12,7 +12,7 @@ function fakeModel(): EventEmitter & ChannelModel {
   return Object.assign(new EventEmitter(), methods) as unknown as EventEmitter & ChannelModel
 }
 
-t.test('errors say why reconnecting fails, until it succeeds', async (t) => {
+t.test('errors include the reason that reconnecting failed, until it succeeds', async (t) => {
   let model = fakeModel()
   let obstacle: Error | undefined
   const broker = new BrokerClient({

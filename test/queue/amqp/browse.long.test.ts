@@ -9,7 +9,7 @@ t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
-t.test('queues with a policy that limits deliveries', { skip }, async (t) => {
+t.test('with a RabbitMQ delivery-limit policy', { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   await server.ctl('set_policy', 'limit', '^limited', '{"delivery-limit": 1}', '--apply-to', 'queues')
@@ -28,7 +28,7 @@ t.test('queues with a policy that limits deliveries', { skip }, async (t) => {
     t.equal(await reader.revive('dead'), true)
   })
 
-  await t.test('a job survives the loss of its workers, each of which counts as an attempt', async (t) => {
+  await t.test('a job is redelivered after each lost worker, and each loss uses up an attempt', async (t) => {
     await (await engine(t, server.url, 'limited')).add(job('unlucky', 'lost'))
     for (let attempt = 1; attempt <= 4; attempt++) {
       const worker = await engine(t, server.url, 'limited')

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { ReadProgress } from '../../../lib/queue/amqp/browse.js'
 
-t.test('a read that has ended does not fail any more', async (t) => {
+t.test('a finished read ignores later errors', async (t) => {
   const reading = new ReadProgress(60_000, 'it took too long')
   reading.progress()
   t.equal(reading.isEnded, false)
@@ -12,7 +12,7 @@ t.test('a read that has ended does not fail any more', async (t) => {
   t.equal(reading.isEnded, true)
 })
 
-t.test('a read fails after a time without messages, or with the error of its channel', async (t) => {
+t.test('a read fails on an idle timeout or a channel error', async (t) => {
   await t.rejects(new ReadProgress(1, 'it took too long').ended, { message: 'it took too long' })
   const reading = new ReadProgress(60_000, 'it took too long')
   reading.fail(new Error('gone'))

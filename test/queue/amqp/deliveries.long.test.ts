@@ -9,7 +9,7 @@ t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
-t.test('a worker that has lost its channel does not replace the outcome of its successor', { skip }, async (t) => {
+t.test("a worker that lost its channel does not overwrite the next worker's outcome", { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   const broker = new Broker(server.url)

@@ -39,7 +39,7 @@ async function succeeds(operation: () => Promise<unknown>): Promise<void> {
   )
 }
 
-t.test('opening fails if the broker does not answer', async (t) => {
+t.test('opening fails if the broker does not respond', async (t) => {
   const { url, next } = await silentServer(t)
   const came = next()
   await t.rejects(open(url, { name: 'mute', keepMs: 60_000 }, 50), { code: 'ERR_QUEUE', message: /is not responding/ })
@@ -48,7 +48,7 @@ t.test('opening fails if the broker does not answer', async (t) => {
   t.pass('the connection is closed')
 })
 
-t.test('opening fails if the broker stops answering after the handshake', async (t) => {
+t.test('opening fails if the broker stops responding after the handshake', async (t) => {
   const model = Object.assign(new EventEmitter(), { createConfirmChannel: () => new Promise(() => undefined) })
   const signals: AbortSignal[] = []
   const engine = new AMQPEngine(
@@ -64,7 +64,7 @@ t.test('opening fails if the broker stops answering after the handshake', async 
   await engine.close()
 })
 
-t.test('an engine that is closed while it connects gives up', async (t) => {
+t.test('closing an engine aborts its pending connection attempt', async (t) => {
   const { url, next } = await silentServer(t)
   const broker = new Broker(url)
   const engine = new AMQPEngine(broker.connect, { name: 'mute', keepMs: 60_000 })
@@ -75,7 +75,7 @@ t.test('an engine that is closed while it connects gives up', async (t) => {
   if (!socket.closed) await once(socket, 'close')
 })
 
-t.test('invalid URLs are refused, and errors do not contain the password', async (t) => {
+t.test('rejects invalid URLs without leaking the password in the error', async (t) => {
   for (const url of ['amqp://user:hidden@host:99999', 'amqp://user:hidden%zz@host']) {
     const error = await open(url, { name: 'url', keepMs: 60_000 }).catch((error: Error) => error)
     t.match(error, { code: 'ERR_OPTION', message: /amqp:\/\/.*%40/ })
@@ -83,7 +83,7 @@ t.test('invalid URLs are refused, and errors do not contain the password', async
   }
 })
 
-t.test('an engine on RabbitMQ', { skip }, async (t) => {
+t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   const name = 'telepathine'
@@ -99,7 +99,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
   const created = first.consume('s', 1, () => undefined).then((consumer) => consumer.stop())
   await Promise.all([created, first.add({ ...job('late', 'nobody'), delayMs: 600 })])
 
-  await t.test('several readers at a time each see all dead letters', async (t) => {
+  await t.test('concurrent readers each see all dead letters', async (t) => {
     const engines = await Promise.all([engine(t), engine(t)])
     const [one, two] = engines.map((each) => each.engine) as [AMQPEngine, AMQPEngine]
     const tokens = Array.from({ length: 20 }, (_, i) => `dead-${i}`)
@@ -120,7 +120,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.strictSame(await one.dead('s', 1_000), [])
   })
 
-  await t.test('several readers at a time each get a complete large value', async (t) => {
+  await t.test('concurrent readers each get the whole blob', async (t) => {
     const [{ engine: one }, { engine: two }] = [await engine(t), await engine(t)]
     const bytes = Buffer.alloc(1_000_000, 'large')
     await one.putBlob('blob', bytes, false)
@@ -130,7 +130,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.equal(await two.blob('blob'), undefined)
   })
 
-  await t.test('a job is held until the broker answers what is stored about it', async (t) => {
+  await t.test('a keyed job is still delivered if the first lookup of its stored state fails', async (t) => {
     const { broker, engine: consuming } = await engine(t)
     const { now } = Date
     let aheadMs = 0
@@ -192,7 +192,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await consumer.stop()
   })
 
-  await t.test('one of many jobs with the same key is done, even if all are added at once', async (t) => {
+  await t.test('runs only one of many concurrently added jobs with the same key', async (t) => {
     const [{ engine: one }, { engine: two }] = [await engine(t), await engine(t)]
     const received: string[] = []
     const finished: Promise<void>[] = []
@@ -219,7 +219,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.strictSame(received.sort(), ['end', 'keyed', 'last'])
   })
 
-  await t.test('the last stored outcome is returned, even if an earlier one is known', async (t) => {
+  await t.test('returns the latest stored outcome, even if an earlier one is cached', async (t) => {
     const { broker, engine: one } = await engine(t)
     const consumer = await one.consume('s', 1, (delivery) => void one.bury(delivery, Uint8Array.of(1)))
     await one.add(job('replaced', 's'))
@@ -239,7 +239,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.strictSame([...(known ?? []), ...((await asked) ?? [])], [1, 2])
   })
 
-  await t.test('a reader keeps only the dead letters in memory that it was asked for', async (t) => {
+  await t.test('listing dead letters keeps only the requested ones in memory', async (t) => {
     const { broker, engine: one } = await engine(t)
     const tokens = Array.from({ length: 30 }, (_, i) => `passed-${i}`)
     let buried = 0
@@ -278,7 +278,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     for (const token of tokens) t.equal((await one.discard(token, new Uint8Array(1))).kind, 'discarded')
   })
 
-  await t.test('the engine reconnects although a broker did not answer the first time', async (t) => {
+  await t.test('keeps trying to reconnect after an attempt gets no response', async (t) => {
     const { broker, engine: patient } = await engine(t, 1_000)
     const { url, next } = await silentServer(t)
     const came = next()
@@ -290,7 +290,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.ok(broker.publisher)
   })
 
-  await t.test('a job that the broker never confirms is rejected', async (t) => {
+  await t.test('adding a job fails if the broker never confirms it', async (t) => {
     const { broker, engine: asking } = await engine(t, 2_000)
     const { publisher } = broker
     t.ok(publisher)
@@ -298,7 +298,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await t.rejects(asking.add(job('unheard', 's')), { code: 'ERR_QUEUE', message: /is not responding/ })
   })
 
-  await t.test('all calls fail while the disk of the broker is full, and succeed afterwards', async (t) => {
+  await t.test("operations fail while the broker's disk is full, and succeed once it has space", async (t) => {
     const { engine: one } = await engine(t, 500)
     const received: string[] = []
     const finished: Promise<void>[] = []
@@ -330,7 +330,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await again.stop()
   })
 
-  await t.test('a key is known while its job is held, while its outcome is kept, and for a dead letter', async (t) => {
+  await t.test('drops duplicates of a key while its job is running, finished or a dead letter', async (t) => {
     const { engine: one } = await engine(t)
     const received = await receiving(one, 'known', 10)
     for (const [at, end] of (['finish', 'bury'] as const).entries()) {
@@ -353,7 +353,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     )
   })
 
-  await t.test('the key of a held job is renewed within each half of `keep`', async (t) => {
+  await t.test("renews a running job's key at least twice per keep period", async (t) => {
     const keepMs = 3_600_000
     // The connection needs real timers, so the test fires the renewal timer (the only long one) manually.
     const timers = sinon.spy(globalThis, 'setTimeout')
@@ -377,7 +377,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     }
   })
 
-  await t.test('the broker forgets a key `keep` after its job is settled, however often it is added', async (t) => {
+  await t.test('a key expires keep after its job settles, even if duplicates keep arriving', async (t) => {
     const keepMs = 1_500
     const brief = new AMQPEngine(new Broker(server.url).connect, { name: 'brief', keepMs })
     t.teardown(() => brief.close())
@@ -396,7 +396,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.equal(received[2]?.token, 'k')
   })
 
-  await t.test('the time that a key stays known begins when its job is settled', async (t) => {
+  await t.test("a key's retention period starts when its job settles", async (t) => {
     const { broker, engine: one } = await engine(t)
     const received: Delivery[] = []
     const tokens = (): string[] => received.map(({ token }) => token)
@@ -419,7 +419,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await consumer.stop()
   })
 
-  await t.test('a job that is returned several times before it begins loses one attempt at most', async (t) => {
+  await t.test('a job that is redelivered several times before it starts uses up at most one attempt', async (t) => {
     const broker = new Broker(server.url)
     const one = new AMQPEngine(broker.connect, { name: 'idle', keepMs: 60_000 }, persistMs)
     t.teardown(() => one.close())
@@ -436,7 +436,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.ok((received[4] as Delivery).attempt <= 2, 'four returns count as one attempt')
   })
 
-  await t.test('a consumer may have a higher concurrency than AMQP supports', async (t) => {
+  await t.test("a consumer's concurrency may exceed the AMQP prefetch limit", async (t) => {
     const { engine: one } = await engine(t)
     const received = await receiving(one, 's', 1_000_000)
     await one.add(job('one of many', 's'))

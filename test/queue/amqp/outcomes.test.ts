@@ -7,7 +7,7 @@ const bytes = (text: string): Uint8Array => Buffer.from(text)
 const catchUp = (outcomes: OutcomeCache): Promise<void> =>
   outcomes.catchUp(async (mark) => outcomes.add(mark, new Uint8Array(0)))
 
-t.test('when a stream is read again, outcomes are reported only once all have been read', async (t) => {
+t.test('when the stream is replayed, outcomes are reported only after catching up', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   const seen: string[] = []
   outcomes.watch('x', (outcome) => seen.push(String(outcome)))
@@ -25,7 +25,7 @@ t.test('when a stream is read again, outcomes are reported only once all have be
   t.strictSame(seen, ['done', 'well'], 'later outcomes are reported at once')
 })
 
-t.test('the first of several claims counts, and the last of several outcomes', async (t) => {
+t.test('the first claim wins, whereas the last outcome wins', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   for (const name of [`${claimPrefix}x`, 'x']) {
     outcomes.add(name, bytes('one'))
@@ -35,7 +35,7 @@ t.test('the first of several claims counts, and the last of several outcomes', a
   t.strictSame(outcomes.get('x'), bytes('two'))
 })
 
-t.test('callers that come while a mark is on its way share the next one', async (t) => {
+t.test('catchUp() calls made while a marker message is in flight share the next marker', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   const marks: string[] = []
   const write = async (mark: string): Promise<void> => void marks.push(mark)
@@ -52,7 +52,7 @@ t.test('callers that come while a mark is on its way share the next one', async 
   t.equal(marks.length, 2)
 })
 
-t.test('no outcome is known if the mark could not be written', async (t) => {
+t.test('reports no outcomes while catching up fails to write its marker message', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   outcomes.restart()
   outcomes.add('x', bytes('one'))
@@ -65,7 +65,7 @@ t.test('no outcome is known if the mark could not be written', async (t) => {
   t.strictSame(outcomes.get('x'), bytes('one'))
 })
 
-t.test('the oldest outcomes are dropped beyond the limits of number, size and age', (t) => {
+t.test('evicts the oldest outcomes when the count, size or age limit is exceeded', (t) => {
   let now = 1_000_000
   const { now: real } = Date
   Date.now = () => now

@@ -10,7 +10,7 @@ t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
-t.test('queues that were new when the broker crashed', { skip }, async (t) => {
+t.test('newly created RabbitMQ queues', { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   const engine = async (t: Test): Promise<Engine> => {
@@ -29,7 +29,7 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
     await server.start()
   }
 
-  await t.test('the consumers of other processes are counted', async (t) => {
+  await t.test('the consumer count includes other processes', async (t) => {
     const [producer, worker] = [await engine(t), await engine(t)]
     t.equal(await producer.consumerCount?.('counted'), 0)
     await producer.add(job('only', 'counted'))
@@ -37,7 +37,7 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
     t.equal(await producer.consumerCount?.('counted'), 1)
   })
 
-  await t.test('a job that another process stored survives', async (t) => {
+  await t.test('a job stored by a process that did not create the queue survives a broker crash', async (t) => {
     const [maker, other] = [await engine(t), await engine(t)]
     const first = maker.add(job('first', 's'))
     await other.add(job('second', 's'))
@@ -46,7 +46,7 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
     await t.resolves(delivered(await engine(t), 's', 'second'))
   })
 
-  await t.test('a queue that the crash made unusable is created again', async (t) => {
+  await t.test('a queue that a broker crash left unusable is recreated', async (t) => {
     const raw = await amqp.connect(server.url)
     raw.on('error', () => undefined)
     const options = { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 1_000_000_000 } }

@@ -20,7 +20,7 @@ function transact<T>(jobStore: EmbeddedJobStore, act: () => T): T {
 
 const take = (jobStore: EmbeddedJobStore): HeldJob[] => transact(jobStore, () => jobStore.take('s', 'me', 10))
 
-t.test('ids whose jobs have ended do not pile up, and the others stay', async (t) => {
+t.test('removes the dedupe ids of finished jobs, and keeps those of waiting jobs', async (t) => {
   const table = new MemoryTable()
   const jobStore = new EmbeddedJobStore(table)
   const add = (token: string, id: string, delayMs = 0): string =>
@@ -38,7 +38,7 @@ t.test('ids whose jobs have ended do not pile up, and the others stay', async (t
   )
 })
 
-t.test('only the blob of the input that counts is kept', async (t) => {
+t.test('deletes the blobs of dropped and replaced inputs', async (t) => {
   const jobStore = new EmbeddedJobStore(new MemoryTable())
   const blobs = ['first', 'unused', 'last']
   for (const blob of blobs) {
@@ -51,7 +51,7 @@ t.test('only the blob of the input that counts is kept', async (t) => {
   )
 })
 
-t.test('a waiting job that has lost its last attempt with its worker is replaced', async (t) => {
+t.test('replaces a waiting job whose last attempt was used up by a lost worker', async (t) => {
   const jobStore = new EmbeddedJobStore(new MemoryTable())
   transact(jobStore, () => jobStore.dedupe(deduped('old', { attempts: 1 }), 0))
   take(jobStore)
@@ -60,7 +60,7 @@ t.test('a waiting job that has lost its last attempt with its worker is replaced
   t.match(take(jobStore), [{ token: 'old', attempt: 1, bytes: { 0: 2 } }])
 })
 
-t.test('the successor of a cancelled job waits until the holder settles that, or leaves', async (t) => {
+t.test('the successor of a cancelled job waits until the worker settles that job or leaves', async (t) => {
   const endings: ((jobStore: EmbeddedJobStore, held: HeldJob) => unknown)[] = [
     (jobStore, held) => jobStore.finish(held, failure, 1),
     (jobStore, held) => jobStore.bury(held, failure),
@@ -81,7 +81,7 @@ t.test('the successor of a cancelled job waits until the holder settles that, or
   }
 })
 
-t.test('a worker of 1.2.0 runs a successor after its job, however that ends', async (t) => {
+t.test('a 1.2.0 worker runs a successor only after the previous job ends, whatever its outcome', async (t) => {
   const released = await releasedModule<{ Ledger: typeof EmbeddedJobStore }>(
     firstWithPostgres,
     'queue/embedded',

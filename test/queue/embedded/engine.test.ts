@@ -34,7 +34,7 @@ async function watching() {
   return { reads, heard, announce }
 }
 
-t.test('outcomes that are announced together are read after one refresh', async (t) => {
+t.test('reads a batch of announced outcomes with a single refresh', async (t) => {
   const { reads, heard, announce } = await watching()
   await announce()
   t.strictSame([heard, reads.refreshes], [tokens, 1])

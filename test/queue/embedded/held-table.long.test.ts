@@ -35,7 +35,7 @@ function shared() {
   return { present, old, take, lose, quarantine, kinds }
 }
 
-t.test('a quarantined job that has not begun loses nothing with its worker', async (t) => {
+t.test('a quarantined job keeps its attempt and loss counts if its worker is lost before it starts', async (t) => {
   const { present, take, lose, quarantine, kinds } = shared()
   quarantine()
   t.match(take(present), { attempt: 3, losses: 2 })
@@ -55,7 +55,7 @@ t.test('release 1.4.0 finds, runs and cancels a quarantined job', async (t) => {
   t.strictSame(present.depths(), [])
 })
 
-t.test('a job that release 1.4.0 has retried has no losses, however often it has thrown since', async (t) => {
+t.test('a dead letter retried by 1.4.0 has its worker loss count reset, despite later failures', async (t) => {
   const { present, old, take, quarantine } = shared()
   quarantine()
   const dead = take(old)
@@ -68,7 +68,7 @@ t.test('a job that release 1.4.0 has retried has no losses, however often it has
   t.equal(present.firstReady('s')?.rank, 7, 'it has its priority again')
 })
 
-t.test('a job that release 1.4.0 has parked counts no loss', async (t) => {
+t.test('a job parked by 1.4.0 is not charged for a lost worker', async (t) => {
   const { present, old, take, lose } = shared()
   const failed = take(old)
   transact(old, () => old.requeue(failed, 2, 0, 0))
@@ -78,7 +78,7 @@ t.test('a job that release 1.4.0 has parked counts no loss', async (t) => {
   t.match(take(present), { attempt: 2, losses: 0 })
 })
 
-t.test('the entries of a process that release 1.4.0 has removed are removed with the next one', async (t) => {
+t.test('loss counts left behind by 1.4.0 are cleaned up when the next process leaves', async (t) => {
   const { present, old, take, lose, quarantine, kinds } = shared()
   quarantine()
   take(present)

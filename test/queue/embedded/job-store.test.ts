@@ -22,7 +22,7 @@ const doJob = (jobStore: EmbeddedJobStore, token: string, now: number, keepMs: n
   jobStore.flush()
 }
 
-t.test('outcomes are removed when they expire, without reading those that have not', (t) => {
+t.test('removes expired outcomes without scanning the unexpired ones', (t) => {
   const table = new CountingTable()
   const jobStore = new EmbeddedJobStore(table)
   for (let now = 0; now < 100; now++) doJob(jobStore, `t${now}`, now, 1_000)
@@ -36,7 +36,7 @@ t.test('outcomes are removed when they expire, without reading those that have n
   t.end()
 })
 
-t.test('a failed transaction leaves nothing for the next one to write', (t) => {
+t.test('changes from a failed transaction do not leak into the next one', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)
   const before = table.copy()
@@ -125,7 +125,7 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
   t.end()
 })
 
-t.test('a process that leaves in order costs its jobs no attempt', (t) => {
+t.test('a process that leaves gracefully does not use up an attempt of its jobs', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => jobStore.add(job('a'), 0))
   inOne(jobStore, () => jobStore.take('s', 'me', 1))
@@ -137,7 +137,7 @@ t.test('a process that leaves in order costs its jobs no attempt', (t) => {
   t.end()
 })
 
-t.test('jobs that a failed transaction settled are still held', (t) => {
+t.test('a job is still held if the transaction that settled it is rolled back', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)
   inOne(jobStore, () => jobStore.add(job('a'), 0))
@@ -149,7 +149,7 @@ t.test('jobs that a failed transaction settled are still held', (t) => {
   t.end()
 })
 
-t.test('a key is known from when its job is added until its outcome expires', (t) => {
+t.test('drops duplicates of a key from when its job is added until its outcome expires', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   const add = (now = 0): string => inOne(jobStore, () => jobStore.add(job('k'), now), now)
   t.equal(add(), 'stored')
@@ -169,7 +169,7 @@ t.test('a key is known from when its job is added until its outcome expires', (t
   t.end()
 })
 
-t.test('a key can be used again when its outcome expires, however many other entries expire before it', (t) => {
+t.test('a key is reusable once its outcome expires, even behind a backlog of expired entries', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => {
     for (let i = 0; i < 1_000; i++) jobStore.putBlob(`b${i}`, new Uint8Array(1), 1_000)
@@ -184,7 +184,7 @@ t.test('a key can be used again when its outcome expires, however many other ent
   t.end()
 })
 
-t.test('a queue in another format is refused', (t) => {
+t.test('rejects a queue with a different storage format', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)
   jobStore.checkFormat()
@@ -199,7 +199,7 @@ t.test('a queue in another format is refused', (t) => {
   t.end()
 })
 
-t.test('the jobs after a retried job count as delayed, until that has succeeded', async (t) => {
+t.test('jobs that depend on a retried job are counted as delayed until it succeeds', async (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   const take = (): HeldJob => jobStore.take('s', 'me', 1)[0] as HeldJob
   const after = { tokens: ['first'], expiresAt: Infinity }

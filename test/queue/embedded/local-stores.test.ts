@@ -13,7 +13,7 @@ function setUp() {
   return { sim, one, queue, memory, rows: () => [count('item'), count('lapse')] }
 }
 
-t.test('expired items vanish unread, and renewed ones stay', async (t) => {
+t.test('removes expired items without a read, and keeps items whose expiry was changed', async (t) => {
   const { sim, one, rows } = setUp()
   const store = one.store('s')
   await store.set('late', 1, sim.now() + 100_000)
@@ -25,7 +25,7 @@ t.test('expired items vanish unread, and renewed ones stay', async (t) => {
   t.same(rows(), [1, 0])
 })
 
-t.test('another process removes the items of a crashed one, also after an outage', async (t) => {
+t.test('another process removes the expired items of a crashed one, even after an outage', async (t) => {
   const { sim, one, queue, rows } = setUp()
   await sim.run(100)
   await one.store('s').set('k', 1, sim.now() + 5_000)
@@ -38,7 +38,7 @@ t.test('another process removes the items of a crashed one, also after an outage
   t.same(rows(), [0, 0])
 })
 
-t.test('an item of a later release is refused and stays unchanged', async (t) => {
+t.test('rejects operations on an item written by a later release, and leaves it unchanged', async (t) => {
   const { one, memory } = setUp()
   const place = ['item', '73', '6b']
   memory.table.put(place, [2, 'unknown'])

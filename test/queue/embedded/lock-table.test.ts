@@ -14,7 +14,7 @@ const [a, b, c]: LockRequester[] = [
   { process: 'p', id: 2 },
 ]
 
-t.test('requests get a lock in their order, with rising tokens', async (t) => {
+t.test('grants a lock in request order, with increasing fencing tokens', async (t) => {
   const { locks } = tableWith('p', 'q')
   const turns = [a, b, c].map((user) => locks.request('x', user as LockRequester))
   t.strictSame(locks.grantNext('x', 100), a)
@@ -27,7 +27,7 @@ t.test('requests get a lock in their order, with rising tokens', async (t) => {
   t.equal(locks.token('x', c as LockRequester), 200)
 })
 
-t.test('a request that gave up does not get the lock', async (t) => {
+t.test('a withdrawn request does not get the lock', async (t) => {
   const { locks, memory } = tableWith('p', 'q')
   const [first = 0, second = 0] = [a, b].map((user) => locks.request('x', user as LockRequester))
   locks.grantNext('x', 1)
@@ -40,7 +40,7 @@ t.test('a request that gave up does not get the lock', async (t) => {
   )
 })
 
-t.test('the lock of a process that is gone passes on to one that lives', async (t) => {
+t.test("passes a dead process's lock to the next waiting process that is alive", async (t) => {
   const { locks, memory } = tableWith('p', 'q', 'r')
   for (const user of [a, { process: 'r', id: 1 }, b]) locks.request('x', user as LockRequester)
   locks.grantNext('x', 5)
@@ -51,7 +51,7 @@ t.test('the lock of a process that is gone passes on to one that lives', async (
   t.equal(locks.token('x', b as LockRequester), 6)
 })
 
-t.test('a lock of a later release is left alone', async (t) => {
+t.test('rejects a request for a lock written by a later release', async (t) => {
   const { locks, memory } = tableWith('p')
   memory.put(['lock', 'x'], [2, 'what came later'])
   t.throws(() => locks.request('x', a as LockRequester), { code: 'ERR_QUEUE', message: /later release/ })

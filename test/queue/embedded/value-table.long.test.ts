@@ -23,7 +23,7 @@ await queue.close()
 await peer.stop()`
 
 for (const { version, commit } of besideReleases) {
-  t.test(`a process of ${version} works on a folder with values, and leaves them alone`, async (t) => {
+  t.test(`release ${version} can use a file queue that contains values, and leaves them intact`, async (t) => {
     const url = `file://${await folder(t)}`
     await using queue = await openQueue(url)
     const values = requireCapability(queue.engine, 'values', 'the test')

@@ -11,14 +11,14 @@ import { valueContract } from '../fixtures/value-contract.js'
 const valuesOf = ({ engine }: Queue) => requireCapability(engine, 'values', 'the test')
 const bytes = Buffer.from('state')
 
-t.test('values in a folder', async (t) => {
+t.test('a file queue satisfies the value contract', async (t) => {
   const url = `file:${await folder(t)}`
   await valueContract(t, () => openQueue(url))
 })
 
-t.test('values in memory', (t) => valueContract(t, memoryQueue().open))
+t.test('a memory queue satisfies the value contract', (t) => valueContract(t, memoryQueue().open))
 
-t.test('a backup has the values and their revisions', async (t) => {
+t.test('a backup includes the values and their revisions', async (t) => {
   const top = await folder(t)
   await using queue = await openQueue(`file:${join(top, 'queue')}`)
   const revision = (await valuesOf(queue).replace('g', 'k', 0, bytes)) as number
@@ -28,7 +28,7 @@ t.test('a backup has the values and their revisions', async (t) => {
   t.ok(((await valuesOf(copy).replace('g', 'other', 0, bytes)) as number) > revision)
 })
 
-t.test('the faults of a queue in memory hit its values, with and without effect', async (t) => {
+t.test('injected faults make value operations fail, either before or after they take effect', async (t) => {
   await using queue = await openQueue('memory:')
   const values = valuesOf(queue)
   queue.setFaults({ isAway: true })
@@ -45,7 +45,7 @@ t.test('the faults of a queue in memory hit its values, with and without effect'
   t.ok(size > 0 && size < 40)
 })
 
-t.test('a value of a later release is refused and stays unchanged', async (t) => {
+t.test('rejects operations on a value written by a later release, and leaves it unchanged', async (t) => {
   const table = new MemoryTable()
   const place = ['value', 'Zw', 'aw']
   table.put(place, [2, 9, bytes])

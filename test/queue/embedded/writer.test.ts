@@ -27,7 +27,7 @@ const job = (token: string) => {
   return { token, service: 's', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: false }
 }
 
-t.test('steps of one turn share a transaction, and so do steps that are requested during a transaction', async (t) => {
+t.test('batches writes made in the same tick, or during a transaction, into one transaction', async (t) => {
   const store = new Store()
   const writer = new Writer(store, store.jobStore, () => undefined)
   const add = (token: string) => writer.write((jobStore, now) => jobStore.add(job(token), now))
@@ -44,7 +44,7 @@ t.test('steps of one turn share a transaction, and so do steps that are requeste
   )
 })
 
-t.test('last steps run after all others of their transaction', async (t) => {
+t.test('writeLast() steps run after all other steps in the transaction', async (t) => {
   const store = new Store()
   const writer = new Writer(store, store.jobStore, () => undefined)
   const order: string[] = []
@@ -56,7 +56,7 @@ t.test('last steps run after all others of their transaction', async (t) => {
   t.strictSame(order, ['first', 'second', 'last'])
 })
 
-t.test('a transaction that LMDB could not commit is repeated once', async (t) => {
+t.test('retries a transaction once if LMDB fails to commit it', async (t) => {
   const store = new Store()
   const heard: string[][] = []
   const writer = new Writer(store, store.jobStore, (notices) => heard.push([...notices]))
@@ -78,7 +78,7 @@ t.test('a transaction that LMDB could not commit is repeated once', async (t) =>
   t.equal(store.jobStore.take('s', 'me', 5).length, 1, 'stored once')
 })
 
-t.test('steps are rejected if the second commit fails as well, and later ones succeed', async (t) => {
+t.test('rejects writes if the retried commit also fails, but accepts later writes', async (t) => {
   const store = new Store()
   const heard: string[][] = []
   const writer = new Writer(store, store.jobStore, (notices) => heard.push([...notices]))
@@ -111,7 +111,7 @@ t.test('a step that throws does not affect the others', async (t) => {
   t.equal(store.committed, 1)
 })
 
-t.test('the writer ends after the current transaction, and rejects later steps', async (t) => {
+t.test('end() lets the current transaction finish, and rejects later writes', async (t) => {
   const store = new Store()
   const writer = new Writer(store, store.jobStore, () => undefined)
   const add = (token: string) => writer.write((jobStore, now) => jobStore.add(job(token), now))

@@ -14,7 +14,7 @@ t.setTimeout(fileMs)
 const result = { form: 0, bytes: new Uint8Array(1), blob: undefined } as const
 const done = encodeOutcome({ isDone: true, peer: 'p', attempt: 1, result })
 
-t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('JetStream consumers', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
   const opened = async (t: Test, name: string, peer: string) => {
@@ -30,7 +30,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     return { nc, engine, taken, consume, count }
   }
 
-  t.test('a lost process costs an attempt of the job that it began, and of none that waited', async (t) => {
+  t.test('losing a process uses up an attempt of its started jobs, but not of its waiting ones', async (t) => {
     const [lost, heir] = [await opened(t, 'lost', 'a'), await opened(t, 'lost', 'b')]
     await heir.engine.control.setRule('s', { perSecond: 1_000 })
     for (const token of ['begun', 'resumed', 'parked']) await heir.engine.add(job(token, 's'))
@@ -54,7 +54,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     await until(async () => (await heir.count('hops')) === 0)
   })
 
-  t.test('a job that waited for its start while the server was away is doubtful', async (t) => {
+  t.test('a rate-limited job held during an outage is marked as a possible redelivery', async (t) => {
     const { engine, taken, consume, count } = await opened(t, 'away', 'a')
     await engine.control.setRule('s', { perSecond: 0.01 })
     for (const token of ['first', 'second']) await engine.add(job(token, 's'))
@@ -70,7 +70,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     )
   })
 
-  t.test('jobs that wait for others leave time for a job that is ready', async (t) => {
+  t.test('jobs that wait for dependencies do not starve a ready job', async (t) => {
     const { nc, engine, taken, count } = await opened(t, 'busy', 'a')
     const after = { tokens: ['first'], expiresAt: Infinity }
     const waiters = 400
@@ -91,7 +91,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     t.equal(await count('after'), waiters)
   })
 
-  t.test('no links are left when a job and its predecessors are finished or cancelled', async (t) => {
+  t.test('dependency links are removed once the jobs finish or are cancelled', async (t) => {
     const { engine, taken, consume, count } = await opened(t, 'links', 'a')
     const after = { tokens: ['first'], expiresAt: Infinity }
     await engine.add(job('first', 's'))

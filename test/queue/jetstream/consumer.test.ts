@@ -6,7 +6,7 @@ for (const [paused, expected] of [
   [['mail'], 1],
   [['other'], 2],
 ] as const) {
-  t.test(`a slot that is freed during a change of rules waits for them, with ${paused[0]} paused`, async (t) => {
+  t.test(`a freed slot pulls no job until the pause rules are reloaded (${paused[0]} paused)`, async (t) => {
     let requests = 0
     let arrive
     let follow

@@ -26,13 +26,13 @@ t.test('schedules on JetStream', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
-  t.test('each second has one job while processes come and go', async (t) => {
+  t.test('creates exactly one job per second while processes join and leave', async (t) => {
     const result = await runTicks(() => openQueue(server.url), 60, 1)
     t.match(result, { missing: 0, doubled: 0 })
     t.ok(result.processes > 1)
   })
 
-  t.test('a process adds the jobs that another one has left in a record', async (t) => {
+  t.test('enqueues the pending jobs that another process left in a schedule record', async (t) => {
     const engine = await open(server.url, { name: 'left', keepMs: 60_000 })
     t.teardown(() => engine.close())
     const revision = await engine.records?.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(1) }, [])
@@ -62,7 +62,7 @@ t.test('schedules on JetStream', { skip }, async (t) => {
   })
 })
 
-t.test('an engine on JetStream', { skip }, async (t) => {
+t.test('the JetStream engine', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
   const job = (token: string) => ({
@@ -114,7 +114,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     return (how) => others.publish(reply, how)
   }
 
-  await t.test('a dead letter can be revived although its job was not acknowledged', async (t) => {
+  await t.test('a dead letter can be retried even if its job was never acknowledged', async (t) => {
     const send = await halfBuried(t, 'again')
     const other = await engine(t, 'again')
     const arrivals = new EventEmitter()
@@ -135,7 +135,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     ['-NAK', 'is delivered again'],
     ['+ACK', 'is acknowledged after all'],
   ] as const) {
-    await t.test(`a dead letter can be revived before its old job ${name}`, async (t) => {
+    await t.test(`a dead letter can be retried before its original message ${name}`, async (t) => {
       const send = await halfBuried(t, `early${how.slice(1)}`)
       const other = await engine(t, `early${how.slice(1)}`)
       t.equal(await other.revive('dying'), true)
@@ -148,7 +148,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     })
   }
 
-  await t.test('a revived job is not taken for done although its revival was interrupted', async (t) => {
+  await t.test('a retried dead letter is not treated as finished if the retry was interrupted', async (t) => {
     const nc = await plain(t)
     const jsm = await jetstreamManager(nc)
     const interrupted = new JetStreamEngine(nc, jsm, headers, { name: 'interrupted', keepMs: 60_000 })
@@ -166,7 +166,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal(await other.outcome('dying'), undefined)
   })
 
-  await t.test('jobs that run on through a pause count against the next consumer', async (t) => {
+  await t.test('jobs still running from a stopped consumer occupy slots of the next consumer', async (t) => {
     const paused = await engine(t, 'paused')
     const arrivals = new EventEmitter()
     const next = async (): Promise<Delivery> => (await once(arrivals, 'job'))[0] as Delivery
@@ -181,7 +181,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal(third.token, 'third', 'the slot of the finished job is free again')
   })
 
-  await t.test('a job that is returned after its consumer has stopped keeps its count of deliveries', async (t) => {
+  await t.test('a job requeued after its consumer stopped keeps its attempt count', async (t) => {
     const returning = await engine(t, 'returned')
     const taken: Delivery[] = []
     await returning.add(job('back'))
@@ -200,7 +200,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     )
   })
 
-  await t.test('a revived job loses its old outcome', async (t) => {
+  await t.test('retrying a dead letter deletes its old outcome', async (t) => {
     const nc = await plain(t)
     const reviving = await engine(t, 'stale')
     await reviving.add(job('dying'))
@@ -210,7 +210,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal(await reviving.outcome('dying'), undefined)
   })
 
-  await t.test('a doubtful delivery is outdated once another process has settled the job', async (t) => {
+  await t.test('a possible redelivery becomes stale once another process has settled the job', async (t) => {
     const nc = await plain(t)
     const [first, second] = [await engine(t, 'copies'), await engine(t, 'copies')]
     await first.add(job('twice'))
@@ -226,7 +226,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal(await second.outcome('twice'), undefined)
   })
 
-  await t.test('a job is held until the server answers what is stored about it', async (t) => {
+  await t.test('a redelivered job is held back until the lookup of its requeue count succeeds', async (t) => {
     const nc = await plain(t)
     const [first, second] = [await engine(t, 'held'), await engine(t, 'held')]
     await first.add(job('again'))
@@ -253,7 +253,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.strictSame({ token, isPossibleRedelivery, asked }, { token: 'again', isPossibleRedelivery: true, asked: 3 })
   })
 
-  await t.test('leases are published again after the server was killed', async (t) => {
+  await t.test('leases are republished after a server crash', async (t) => {
     const nc = await plain(t)
     const holder = await engine(t, 'forgotten')
     await holder.join('peer')
@@ -276,7 +276,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.strictSame(await later.outcome('mine'), Buffer.alloc(1))
   })
 
-  await t.test('a lease with several pieces is reclaimed completely', async (t) => {
+  await t.test('reclaims all jobs of a lease that spans several messages', async (t) => {
     const [nc, lostNc] = [await plain(t), await plain(t)]
     const settings = { name: 'many', keepMs: 60_000 }
     const lost = new JetStreamEngine(lostNc, await jetstreamManager(lostNc), headers, settings)
@@ -304,7 +304,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     }
   })
 
-  await t.test('the engine reconnects although the server refused its login for a while', async (t) => {
+  await t.test('keeps reconnecting while the server temporarily rejects its credentials', async (t) => {
     const guest = await open(server.url.replace('//', '//u:p:%40@'), { name: 'guest', keepMs: 60_000 })
     t.teardown(() => guest.close())
     const url = { servers: server.url, user: 'u', pass: 'p:@', maxReconnectAttempts: -1, reconnectTimeWait: 1_500 }
@@ -323,7 +323,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal((await received(guest)).token, 'after')
   })
 
-  await t.test('counts outlive the longest delay, and outcomes the time to a second delivery', async (t) => {
+  await t.test('retains requeue counts beyond the maximum delay, and outcomes beyond the ack timeout', async (t) => {
     const nc = await plain(t)
     const delaying = await open(server.url, { name: 'kept', keepMs: 1_000 })
     t.teardown(() => delaying.close())
@@ -340,7 +340,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     await until(async () => (await hops()) === 0)
   })
 
-  await t.test('the end of the connection is reported unless the engine was closed', async (t) => {
+  await t.test('reports a lost connection, unless the engine itself was closed', async (t) => {
     const lost: string[] = []
     const [first, second] = await Promise.all(
       ['first', 'second'].map(async (name) => {
@@ -356,7 +356,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.strictSame(lost, ['second: gave up on the connection to JetStream'])
   })
 
-  await t.test('invalid URLs are refused, and errors do not contain the password', async (t) => {
+  await t.test('rejects invalid URLs without leaking the password in the error', async (t) => {
     const host = server.url.slice('nats://'.length)
     for (const what of [`${host}?replicas=2.5`, `${host}?replicas=6`, `%zz:p@${host}`, `:p@${host}`, 'u:p@', '']) {
       await t.rejects(open(`nats://${what}`, { name: 'x', keepMs: 60_000 }), { code: 'ERR_OPTION' }, what)
@@ -367,7 +367,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     })
   })
 
-  await t.test('the engine closes although the server does not react, and its job is delivered again', async (t) => {
+  await t.test('closes even if the server is unresponsive, and its job is redelivered', async (t) => {
     const [closing, other] = [await engine(t, 'still'), await engine(t, 'still')]
     await closing.add(job('held'))
     const delivery = await received(closing)
@@ -380,7 +380,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal((await received(other)).token, 'held')
   })
 
-  await t.test('dead letters are counted after they are discarded, revived and buried again', async (t) => {
+  await t.test('the dead letter count stays correct after a discard, a failed retry and a crash', async (t) => {
     const counting = await engine(t, 'counted')
     const bury = (): Promise<void> =>
       new Promise((resolve) => {

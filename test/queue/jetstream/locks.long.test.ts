@@ -28,7 +28,7 @@ t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t
     jetstream(nc).publish(subjectOf(name), JSON.stringify({ version: 1, token: 9e15, holder, leaseMs }))
   await (await (await process(t))('first'))?.release()
 
-  await t.test('a request that does not wait gets the lock of a dead holder, once its lease has ended', async (t) => {
+  await t.test("a non-waiting request acquires a dead holder's lock once the lease has expired", async (t) => {
     const tryLock = await process(t)
     await store('long', 'dead', 3_600_000)
     t.equal(await tryLock('long'), undefined)
@@ -41,7 +41,7 @@ t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t
     await lock?.release()
   })
 
-  await t.test('a holder that answers keeps its lock although the server takes its lease for ended', async (t) => {
+  await t.test('a responsive holder keeps its lock even if the server considers its lease expired', async (t) => {
     const [first, second] = [await process(t), await process(t)]
     const lock = await first('kept')
     const manager = await jetstream(nc).jetstreamManager()

@@ -12,7 +12,7 @@ t.setTimeout(fileMs)
 const skip = missing('nats-server') ?? false
 const outcome = Uint8Array.of(1)
 
-t.test('messages that are removed just before the server is killed', { skip }, async (t) => {
+t.test('deleting messages just before a server crash', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
@@ -69,7 +69,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
     }
   }
 
-  await t.test('a cancelled job takes no waiting jobs with it', async (t) => {
+  await t.test('cancelling a job does not lose other waiting jobs', async (t) => {
     const before = await opened(t, 'waiting')
     await before.add('first', 'cancelled', 'third', 'fourth')
     await before.writeIndex('jobs')
@@ -82,7 +82,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
     t.strictSame(await known('first', 'cancelled', 'third', 'fourth', 'fifth'), ['third', 'fourth', 'fifth'])
   })
 
-  await t.test('a cancelled job before a finished one does not cost the last job of the queue', async (t) => {
+  await t.test('cancelling a job that precedes a finished one does not lose the last job in the queue', async (t) => {
     const before = await opened(t, 'last')
     const [, done] = await before.hold('cancelled', 'done')
     await before.engine.finish(done as Delivery, outcome)
@@ -101,7 +101,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
     t.strictSame(await known('cancelled', 'last'), ['last'])
   })
 
-  await t.test('discarded and revived dead letters stay away, and the others stay', async (t) => {
+  await t.test('discarded and retried dead letters do not reappear, and the others are kept', async (t) => {
     const before = await opened(t, 'letters')
     await before.bury('first', 'discarded', 'revived', 'fourth')
     await before.writeIndex('dead')
@@ -118,7 +118,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
     t.strictSame(await letters(), ['fourth', 'fifth'])
   })
 
-  await t.test('a job of a new stream is not taken for the removed one with its sequence number', async (t) => {
+  await t.test('a job in a recreated stream is not mistaken for a deleted one with the same sequence', async (t) => {
     const before = await opened(t, 'anew')
     await before.add('cancelled')
     await before.engine.control?.cancel('cancelled', outcome)

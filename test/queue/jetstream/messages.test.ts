@@ -24,7 +24,7 @@ function answering(t: Test, ...answers: readonly (Buffer | undefined)[]) {
   return { nats, messages }
 }
 
-t.test('a request is repeated after temporary errors', async (t) => {
+t.test('retries a request after transient errors', async (t) => {
   // No leader, offline, busy storing another message (three codes), and too many requests.
   const codes = [10_008, 10_049, 10_118, 10_158, 10_163, 10_164, 10_167]
   const { nats, messages } = answering(t, ...codes.map(refusal))
@@ -32,13 +32,13 @@ t.test('a request is repeated after temporary errors', async (t) => {
   t.equal(nats.requests.length, codes.length + 1)
 })
 
-t.test('a message counts as stored if its subject has one, as an earlier try may have succeeded', async (t) => {
+t.test('treats a message as stored if its subject has one, since an earlier try may have worked', async (t) => {
   const { nats, messages } = answering(t, refusal(10_164), refusal(10_071))
   await messages.publish(['job', 's', 'token'], none, {}, { lastSubjectSequence: 0 })
   t.equal(nats.requests.length, 2)
 })
 
-t.test('a request outlasts two elections if there are replicas, and fails sooner without', async (t) => {
+t.test('keeps retrying through two leader elections with replicas, but fails sooner without', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['Date'] })
   t.teardown(() => clock.restore())
   const { messages } = answering(t)
@@ -54,13 +54,13 @@ t.test('a request outlasts two elections if there are replicas, and fails sooner
   await t.rejects(afterElections(4), { code: 'ERR_QUEUE' })
 })
 
-t.test('a permanent error is reported at once', async (t) => {
+t.test('reports a permanent error without retrying', async (t) => {
   const { nats, messages } = answering(t, refusal(10_054))
   await t.rejects(messages.publish(['job', 's', 'token'], none), { code: 'ERR_QUEUE', message: /^JetStream: no$/ })
   t.equal(nats.requests.length, 1)
 })
 
-t.test('missing streams are created, and the request is repeated', async (t) => {
+t.test('creates missing streams, then retries the request', async (t) => {
   const { nats, messages } = answering(t, refusal(10_059), undefined)
   let restored = 0
   messages.restore = async () => void restored++

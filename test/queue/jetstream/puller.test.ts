@@ -101,7 +101,7 @@ function pulling(t: Test, slots: number, pullMs?: number) {
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-t.test('one request covers all slots that are freed in one turn', async (t) => {
+t.test('sends one pull request for all slots freed in the same event loop iteration', async (t) => {
   const { consumer, puller } = pulling(t, 3)
   consumer.send('a')
   consumer.send('b')
@@ -113,7 +113,7 @@ t.test('one request covers all slots that are freed in one turn', async (t) => {
   t.strictSame(consumer.batches, [3, 2])
 })
 
-t.test('messages are requested for all free slots after a request has ended', async (t) => {
+t.test('requests messages for the free slots after a pull request expires', async (t) => {
   const { consumer, puller } = pulling(t, 3)
   consumer.send('short')
   puller.release()
@@ -129,7 +129,7 @@ t.test('messages are requested for all free slots after a request has ended', as
   t.equal(consumer.open, 0)
 })
 
-t.test('requests are replaced if the server does not report what is left', async (t) => {
+t.test('replaces its pull requests if one ends without a count of undelivered messages', async (t) => {
   const { consumer, puller } = pulling(t, 3)
   consumer.send('a')
   puller.release()
@@ -140,7 +140,7 @@ t.test('requests are replaced if the server does not report what is left', async
   t.equal(consumer.open, 3)
 })
 
-t.test('requests are replaced if the reports of their end are lost', async (t) => {
+t.test('replaces its pull requests if their expiry notifications are lost', async (t) => {
   const { consumer, puller } = pulling(t, 3, 50)
   consumer.send('a')
   consumer.forget()
@@ -149,7 +149,7 @@ t.test('requests are replaced if the reports of their end are lost', async (t) =
   t.ok(consumer.batches.length > 2)
 })
 
-t.test('the consumer is restored if the server does not answer or reports that it is gone', async (t) => {
+t.test('restores the consumer if the server does not respond or reports it missing', async (t) => {
   const { consumer, restored } = pulling(t, 3, 50)
   consumer.forget()
   await until(() => restored.length === 1 && consumer.open === 3)
@@ -157,7 +157,7 @@ t.test('the consumer is restored if the server does not answer or reports that i
   await until(() => restored.length === 2 && consumer.open === 3)
 })
 
-t.test('requests are replaced when heartbeats are missing', async (t) => {
+t.test('replaces its pull requests when heartbeats stop', async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   t.teardown(() => clock.restore())
   const { consumer, restored } = pulling(t, 3)
@@ -172,7 +172,7 @@ t.test('requests are replaced when heartbeats are missing', async (t) => {
   t.strictSame([restored.length, consumer.open], [1, 3])
 })
 
-t.test('renewed requests ask for what the old ones left', async (t) => {
+t.test('renew() requests only as many messages as the old requests had left', async (t) => {
   const { consumer, puller, received } = pulling(t, 3)
   consumer.send('a')
   consumer.closing = () => consumer.send('late')
@@ -181,7 +181,7 @@ t.test('renewed requests ask for what the old ones left', async (t) => {
   t.strictSame([received, consumer.open], [['a', 'late'], 1])
 })
 
-t.test('messages that the server sends before the puller has stopped are received', async (t) => {
+t.test('receives messages that are still in flight during stop()', async (t) => {
   const { consumer, puller, received } = pulling(t, 3)
   consumer.send('a')
   consumer.closing = () => consumer.send('b')
@@ -193,7 +193,7 @@ t.test('messages that the server sends before the puller has stopped are receive
   t.strictSame(consumer.batches, [3], 'a stopped puller sends no requests')
 })
 
-t.test('the puller stops even if the server does not react', async (t) => {
+t.test('stops even if the server is unresponsive', async (t) => {
   const { consumer, puller, received } = pulling(t, 3)
   consumer.isBlocked = true
   await puller.stop()

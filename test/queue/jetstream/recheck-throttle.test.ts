@@ -1,7 +1,7 @@
 import t from 'tap'
 import { RecheckThrottle } from '../../../lib/queue/jetstream/recheck-throttle.js'
 
-t.test('the next looks are spread over four times the time that the last ones took', async (t) => {
+t.test('spaces rechecks by four times the duration of the previous check', async (t) => {
   const rechecks = new RecheckThrottle()
   t.strictSame(
     [0, 10, 20].map((since) => since + 10 + rechecks.reserve(since, since + 10)),
@@ -10,11 +10,11 @@ t.test('the next looks are spread over four times the time that the last ones to
   t.equal(rechecks.reserve(1_000, 1_010), 40, 'a pause leaves no backlog')
 })
 
-t.test('looks that overlap count once', async (t) => {
+t.test('counts the time of overlapping checks only once', async (t) => {
   const rechecks = new RecheckThrottle()
   t.strictSame([rechecks.reserve(0, 10), rechecks.reserve(0, 10)], [40, 40])
 })
 
-t.test('a look during an outage delays the next one by a second at most', async (t) => {
+t.test('a slow check delays the next one by at most a second', async (t) => {
   t.equal(new RecheckThrottle().reserve(0, 60_000), 1_000)
 })

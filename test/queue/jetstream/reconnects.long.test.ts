@@ -9,24 +9,28 @@ import { missing, nats } from '../fixtures/servers.js'
 
 t.setTimeout(fileMs)
 
-t.test('errors say why reconnecting fails, until it succeeds', { skip: missing('nats-server') ?? false }, async (t) => {
-  const server = await nats()
-  t.teardown(() => server.remove())
-  const reconnects = { maxReconnectAttempts: -1, reconnectTimeWait: 20, ignoreAuthErrorAbort: true }
-  const nc = await connect({ servers: server.url, user: 'app', pass: 'old-secret', ...reconnects })
-  t.teardown(() => nc.close())
-  const messages = new StreamClient(nc, await jetstreamManager(nc), headers, 'q')
-  // Errors from the server aren't retried, so this one is reported immediately.
-  const refusal = Object.assign(new Error('refused'), { code: 10_003 })
-  const reaches = (expected: string): Promise<void> =>
-    until(async () => (await messages.withRetry(() => Promise.reject(refusal)).catch(errorMessage)) === expected)
+t.test(
+  'errors include why reconnecting failed, until it succeeds',
+  { skip: missing('nats-server') ?? false },
+  async (t) => {
+    const server = await nats()
+    t.teardown(() => server.remove())
+    const reconnects = { maxReconnectAttempts: -1, reconnectTimeWait: 20, ignoreAuthErrorAbort: true }
+    const nc = await connect({ servers: server.url, user: 'app', pass: 'old-secret', ...reconnects })
+    t.teardown(() => nc.close())
+    const messages = new StreamClient(nc, await jetstreamManager(nc), headers, 'q')
+    // Errors from the server aren't retried, so this one is reported immediately.
+    const refusal = Object.assign(new Error('refused'), { code: 10_003 })
+    const reaches = (expected: string): Promise<void> =>
+      until(async () => (await messages.withRetry(() => Promise.reject(refusal)).catch(errorMessage)) === expected)
 
-  await server.kill()
-  await reaches('JetStream: refused; reconnecting failed: connection refused')
-  await server.start(['--user', 'app', '--pass', 'new-secret'])
-  await reaches('JetStream: refused; reconnecting failed: Authorization Violation')
-  await server.kill()
-  await server.start(['--user', 'app', '--pass', 'old-secret'])
-  await reaches('JetStream: refused')
-  t.pass('the reason follows the outage')
-})
+    await server.kill()
+    await reaches('JetStream: refused; reconnecting failed: connection refused')
+    await server.start(['--user', 'app', '--pass', 'new-secret'])
+    await reaches('JetStream: refused; reconnecting failed: Authorization Violation')
+    await server.kill()
+    await server.start(['--user', 'app', '--pass', 'old-secret'])
+    await reaches('JetStream: refused')
+    t.pass('the reason follows the outage')
+  },
+)

@@ -29,7 +29,7 @@ async function listed(records: StreamRecords): Promise<string[]> {
   return (await records.all()).map(({ name, bytes }) => `${name}=${bytes?.[0]}`).toSorted()
 }
 
-t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
@@ -46,7 +46,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     return { nc, jsm, messages, streams, records: new StreamRecords(messages, streams, add) }
   }
 
-  await t.test('a reader gets the names that have changed since its mark, unless the stream is new', async (t) => {
+  await t.test('changes() lists the records changed since a mark, unless the stream was recreated', async (t) => {
     const [writer, { records, jsm }] = [await opened(t, 'changes'), await opened(t, 'changes')]
     for (const name of ['a', 'b', 'c']) await put(writer.records, name, 1)
     const first = await records.changes(undefined)
@@ -60,7 +60,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     t.equal((await records.changes(second.mark)).names, undefined)
   })
 
-  await t.test('the consumers of many names are created two at a time', async (t) => {
+  await t.test('creates at most two consumers concurrently', async (t) => {
     const { jsm, streams } = await opened(t, 'many')
     const add = jsm.consumers.add.bind(jsm.consumers)
     let [running, most] = [0, 0]
@@ -73,7 +73,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     t.equal((await streams.listConsumers('jobs')).length, 12)
   })
 
-  await t.test('a reader sees each change although a replica is behind', async (t) => {
+  await t.test('a reader sees every change even if a replica lags', async (t) => {
     const [writer, reader] = [await opened(t, 'behind'), await opened(t, 'behind')]
     writer.messages.isReplicated = reader.messages.isReplicated = true
     await put(writer.records, 'a', 1)
@@ -84,7 +84,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     t.strictSame(await listed(reader.records), ['b=2'])
   })
 
-  await t.test('a reader notices a new stream that has grown past the lost one', async (t) => {
+  await t.test('a reader detects a recreated stream, even if it is longer than the old one', async (t) => {
     const [writer, reader] = [await opened(t, 'lost'), await opened(t, 'lost')]
     await put(writer.records, 'old', 1)
     t.strictSame(await listed(reader.records), ['old=1'])
@@ -103,7 +103,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     t.strictSame(await listed(records), ['a=2', 'b=1'])
   })
 
-  await t.test('new jobs are refused while the queue lacks earlier ones of the record', async (t) => {
+  await t.test("rejects an update with new jobs until the record's pending jobs are enqueued", async (t) => {
     const dying = await opened(t, 'left', () => Promise.reject(new Error('died')))
     const added: string[] = []
     const { records } = await opened(t, 'left', async ({ token }) => void added.push(token))
@@ -114,7 +114,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     t.strictSame(await listed(records), ['r=1'])
   })
 
-  await t.test('a new reader does not read the histories of records, and concurrent ones share a read', async (t) => {
+  await t.test('a new reader skips old versions of records, and concurrent calls share one read', async (t) => {
     const [writer, reader] = [await opened(t, 'long'), await opened(t, 'long')]
     for (let round = 0; round < 50; round++) await put(writer.records, 'a', round)
     const before = reader.nc.stats().outMsgs

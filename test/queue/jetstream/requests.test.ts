@@ -5,7 +5,7 @@ import { FakeNatsConnection } from '../fixtures/nats-connection.js'
 const some = new Uint8Array([1])
 const none = new Uint8Array(0)
 
-t.test('each request gets its own answer, in any order', async (t) => {
+t.test('matches responses to their requests, in any order', async (t) => {
   const nats = new FakeNatsConnection()
   const requests = new NatsRequests(nats.connection, 60_000)
   t.teardown(() => requests.close())
@@ -17,7 +17,7 @@ t.test('each request gets its own answer, in any order', async (t) => {
   )
 })
 
-t.test('a request without responders is rejected, but not one with an empty answer', async (t) => {
+t.test('rejects a request that has no responders, but accepts an empty response', async (t) => {
   const nats = new FakeNatsConnection()
   const requests = new NatsRequests(nats.connection, 60_000)
   t.teardown(() => requests.close())
@@ -28,7 +28,7 @@ t.test('a request without responders is rejected, but not one with an empty answ
   t.equal((await second).headers?.code, 404)
 })
 
-t.test('requests are rejected after their timeout, and late answers are ignored', async (t) => {
+t.test('rejects requests that time out, and ignores late responses', async (t) => {
   const nats = new FakeNatsConnection()
   const requests = new NatsRequests(nats.connection, 20)
   const late = { message: 'no response within 20 ms', code: 408 }

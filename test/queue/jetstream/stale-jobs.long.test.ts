@@ -19,7 +19,7 @@ const job = (token: string) => ({
   isKeyed: true,
 })
 
-t.test('finished jobs that a killed server has kept', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('finished jobs left in the stream by a server crash', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
   const nc = await connect({ servers: server.url })
   t.teardown(async () => {
@@ -65,7 +65,7 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
     }
   }
 
-  await t.test('are removed, while jobs that run, wait or are delayed stay', async (t) => {
+  await t.test('are removed, while running, waiting and delayed jobs are kept', async (t) => {
     const { engine, held, afterStart, stored } = await keeping(t, 'mixed', ['running', 'done', 'delayed', 'dead'])
     await engine.finish(held('done'), outcome)
     await engine.requeue(held('delayed'), 3_600_000, 'uncounted')
@@ -75,7 +75,7 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
     t.strictSame(await stored(), { running: 1, delayed: 1, waiting: 1 })
   })
 
-  await t.test('are removed after their outcome has expired, if no job is unacknowledged', async (t) => {
+  await t.test('are removed even after their outcome has expired, if no job is unacknowledged', async (t) => {
     const { engine, held, afterStart, stored } = await keeping(t, 'idle', ['done'])
     await engine.finish(held('done'), outcome)
     await engine.add(job('waiting'))
@@ -98,7 +98,7 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
     t.match(await new Promise((resolve) => void later.consume('s', 1, resolve)), { token: 'nightly', attempt: 1 })
   })
 
-  await t.test('are not confused with a running job below the floor of acknowledgements', async (t) => {
+  await t.test('are not confused with a running job below the ack floor', async (t) => {
     const { afterStart } = await keeping(t, 'floor', ['running'])
     const [consumer] = await consumers.list('floor_jobs').next()
     // Acknowledge a delivery of job 2 that the server has no record of. It has given the same delivery number to job 1.

@@ -53,11 +53,11 @@ async function serve(engine: Engine): Promise<void> {
   })
 }
 
-t.test('streams of one server', { skip }, async (t) => {
+t.test('streams on a single server', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
-  await t.test('outcomes are kept as long as the longest `keep` with which the queue was opened', async (t) => {
+  await t.test('retains outcomes for the longest keep that the queue has been opened with', async (t) => {
     const { jsm } = await managed(t, server.url)
     const ageMs = async (): Promise<number> => (await jsm.streams.info('kept_outcomes')).config.max_age / 1e6
     await opened(t, server.url, 'kept', 2 * hourMs)
@@ -67,7 +67,7 @@ t.test('streams of one server', { skip }, async (t) => {
     t.equal(await ageMs(), 24 * hourMs)
   })
 
-  await t.test('streams keep the other settings of their operator', async (t) => {
+  await t.test('preserves stream settings that an operator has changed', async (t) => {
     const { jsm } = await managed(t, server.url)
     await opened(t, server.url, 'changed')
     await jsm.streams.update('changed_jobs', { max_msgs: 1_000, description: 'ours' })
@@ -75,7 +75,7 @@ t.test('streams of one server', { skip }, async (t) => {
     t.match((await jsm.streams.info('changed_jobs')).config, { max_msgs: 1_000, description: 'ours' })
   })
 
-  await t.test('replicas are refused on a single server, even if the streams exist already', async (t) => {
+  await t.test('rejects the replicas option, even if the streams already exist', async (t) => {
     await opened(t, server.url, 'single')
     await t.rejects(open(`${server.url}?replicas=3`, { name: 'single', keepMs: hourMs }), {
       code: 'ERR_QUEUE',
@@ -83,7 +83,7 @@ t.test('streams of one server', { skip }, async (t) => {
     })
   })
 
-  await t.test('deleted streams and consumers are created again', async (t) => {
+  await t.test('recreates deleted streams and consumers', async (t) => {
     const { jsm } = await managed(t, server.url)
     const [client, worker] = [await opened(t, server.url, 'deleted'), await opened(t, server.url, 'deleted')]
     await serve(worker)
@@ -94,7 +94,7 @@ t.test('streams of one server', { skip }, async (t) => {
     t.equal(await doOne(client, 'after'), 'after')
   })
 
-  await t.test('a new stream for jobs does not inherit the attempts of the old one', async (t) => {
+  await t.test('a recreated job stream does not inherit attempt counts from the old one', async (t) => {
     const { nc, jsm } = await managed(t, server.url)
     const engine = await opened(t, server.url, 'anew')
     await nc.request('anew.hops.1', '0 4')
@@ -112,7 +112,7 @@ t.test('streams of one server', { skip }, async (t) => {
     t.strictSame(attempts, [1, 2])
   })
 
-  await t.test('the queue continues if the server restarts without its data', async (t) => {
+  await t.test('the queue keeps working if the server restarts without its data', async (t) => {
     const [client, worker] = [await opened(t, server.url, 'empty'), await opened(t, server.url, 'empty')]
     await serve(worker)
     t.equal(await doOne(client, 'before'), 'before')
@@ -121,7 +121,7 @@ t.test('streams of one server', { skip }, async (t) => {
   })
 })
 
-t.test('one process at a time holds a lock of a cluster while each server fails in turn', { skip }, async (t) => {
+t.test('a lock stays exclusive while each server of a cluster fails in turn', { skip }, async (t) => {
   const { servers, url } = await natsCluster(t)
   const engines: Engine[] = []
   for (const _ of servers) engines.push(await opened(t, `${url}?replicas=3`, 'safe'))
@@ -163,7 +163,7 @@ t.test('one process at a time holds a lock of a cluster while each server fails 
   )
 })
 
-t.test('each second of a schedule has one job on a cluster that loses a server', { skip }, async (t) => {
+t.test('a schedule creates exactly one job per second while a cluster loses a server', { skip }, async (t) => {
   const { servers, url } = await natsCluster(t)
   const running = runTicks(() => openQueue(`${url}?replicas=3`), 40, 3)
   await servers[1]?.kill()
@@ -171,7 +171,7 @@ t.test('each second of a schedule has one job on a cluster that loses a server',
   t.match(await running, { missing: 0, doubled: 0 })
 })
 
-t.test('streams of a cluster get replicas when a process asks for them', { skip }, async (t) => {
+t.test('existing streams gain replicas when a process opens the queue with ?replicas', { skip }, async (t) => {
   const { servers, url } = await natsCluster(t)
   const worker = await opened(t, url, 'grown')
   await serve(worker)

@@ -17,7 +17,7 @@ t.setTimeout(fileMs)
 const skip = missing('nats-server') ?? false
 const byte = (value: number): Uint8Array => Uint8Array.of(value)
 
-t.test('values on one server', { skip }, async (t) => {
+t.test('values on a single JetStream server', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
@@ -44,16 +44,18 @@ t.test('values on one server', { skip }, async (t) => {
     }
   }
 
-  await t.test('they keep the contract through the thread', (t) => valueContract(t, () => openQueue(server.url)))
+  await t.test("satisfy the value contract through the engine's worker thread", (t) =>
+    valueContract(t, () => openQueue(server.url)),
+  )
 
-  await t.test('the first use creates the stream, which keeps one version', async (t) => {
+  await t.test('the stream is created on first use, and keeps one version per key', async (t) => {
     const { jsm, values } = await opened(t, 'first')
     await t.rejects(jsm.streams.info('first_values'))
     await values.replace('g', 'k', (await values.replace('g', 'k', 0, byte(1))) as number, byte(2))
     t.equal((await jsm.streams.info('first_values')).state.messages, 1)
   })
 
-  await t.test('a change succeeds although its answer was lost', async (t) => {
+  await t.test('a write succeeds even if its response is lost', async (t) => {
     const { messages, values } = await opened(t, 'answer')
     let revision = 0
     for (const bytes of [byte(1), byte(2), undefined, byte(3)]) {
@@ -63,13 +65,13 @@ t.test('values on one server', { skip }, async (t) => {
     }
   })
 
-  await t.test('a change rejects if its answer was lost and another one has replaced it', async (t) => {
+  await t.test('a write rejects if its response is lost and the value has been overwritten since', async (t) => {
     const { messages, values } = await opened(t, 'replaced')
     loseAnswer(messages, (seq) => values.replace('g', 'k', seq, byte(2)))
     await t.rejects(values.replace('g', 'k', 0, byte(1)), { code: 'ERR_QUEUE', message: /whether a value was stored/ })
   })
 
-  await t.test('a value of a later release is refused', async (t) => {
+  await t.test('rejects operations on a value written by a later release', async (t) => {
     const { messages, values } = await opened(t, 'later')
     await values.get('g', 'k')
     await messages.publish(['value', 'Zw', 'aw'], byte(2))
@@ -82,7 +84,7 @@ t.test('values on one server', { skip }, async (t) => {
     }
   })
 
-  await t.test('20,000 changes at once succeed, and outlast a kill of the server', async (t) => {
+  await t.test('20,000 concurrent writes succeed, and survive a server crash', async (t) => {
     const { values } = await opened(t, 'burst')
     const revisions = await Promise.all(
       Array.from({ length: 20_000 }, (_, at) => values.replace(`g${at % 100}`, `${at}`, 0, byte(at))),
@@ -96,24 +98,24 @@ t.test('values on one server', { skip }, async (t) => {
   })
 })
 
-t.test('values on a cluster', { skip }, async (t) => {
+t.test('values on a JetStream cluster', { skip }, async (t) => {
   const { servers, url } = await natsCluster(t)
   const opened = async () => new Queue(url, await open(`${url}?replicas=3`, { name: 'c', keepMs: 60_000 }))
 
-  await t.test('they keep the contract', (t) => valueContract(t, opened))
+  await t.test('satisfy the value contract', (t) => valueContract(t, opened))
 
   const queues = [await opened(), await opened(), await opened()]
   t.teardown(() => Promise.all(queues.map((queue) => queue.close())))
   const all = queues.map(({ engine }) => requireCapability(engine, 'values', 'the test'))
   const [one, other] = all as [StreamValues, StreamValues]
 
-  await t.test('a value outlasts more refused creations than the stream keeps versions', async (t) => {
+  await t.test('a value survives more conflicting creates than the stream keeps versions', async (t) => {
     const revision = await one.replace('g', 'kept', 0, byte(1))
     for (let at = 0; at < 70; at++) await other.replace('g', 'kept', 0, byte(2))
     t.strictSame(await other.get('g', 'kept'), { revision, bytes: byte(1) })
   })
 
-  await t.test('no addition is lost or doubled, and no read is stale, while a server fails', async (t) => {
+  await t.test('no increment is lost or duplicated, and no read is stale, when the leader crashes', async (t) => {
     let [confirmed, uncertain, stale] = [0, 0, 0]
     let killed: Promise<void> | undefined
     const read = async (values = one) => {

@@ -27,12 +27,12 @@ async function newQueue(keep = 3_600_000): Promise<TestQueue> {
   }
 }
 
-t.test('durable work in a folder', (t) =>
+t.test('a file queue satisfies the durable job contract', (t) =>
   contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
 )
 
-t.test('dedupe in a folder', async (t) => dedupeContract(t, await newQueue()))
-t.test('control of jobs in a folder', (t) => controlContract(t, () => newQueue(1_000)))
+t.test('a file queue satisfies the dedupe contract', async (t) => dedupeContract(t, await newQueue()))
+t.test('a file queue satisfies the job control contract', (t) => controlContract(t, () => newQueue(1_000)))
 
 async function folderOf(t: Test): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
@@ -53,7 +53,7 @@ const job = (token: string) => {
   return { token, service: 's', bytes: new Uint8Array(10), delayMs: 0, priority: 0, isKeyed: false }
 }
 
-t.test('a consumer holds no more jobs than its concurrency, however they are settled', async (t) => {
+t.test('a consumer never holds more jobs than its concurrency, however they are settled', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   const [count, concurrency] = [400, 7]
   const done = new Set<string>()
@@ -81,7 +81,7 @@ t.test('a consumer holds no more jobs than its concurrency, however they are set
   await engine.close()
 })
 
-t.test('a job that is settled during a take makes room for another one', async (t) => {
+t.test('settling a job while another is being fetched still frees its slot', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   for (let i = 1; i <= 5; i++) await engine.add(job(`job-${i}`))
   const held: Delivery[] = []
@@ -97,7 +97,7 @@ t.test('a job that is settled during a take makes room for another one', async (
   await engine.close()
 })
 
-t.test('jobs that are settled during their delivery free their slots only once', async (t) => {
+t.test('a job settled inside the delivery callback frees its slot only once', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   for (let i = 0; i < 40; i++) await engine.add(job(`job-${i}`))
   let most = 0
@@ -115,7 +115,7 @@ t.test('jobs that are settled during their delivery free their slots only once',
   await engine.close()
 })
 
-t.test('an outcome is found although its process was killed before it could notify others', async (t) => {
+t.test('a watcher gets the outcome even if the worker is killed before it sends a notification', async (t) => {
   const folder = await folderOf(t)
   await using queue = await openQueue(`file://${folder}`)
   const { engine } = queue
@@ -128,7 +128,7 @@ t.test('an outcome is found although its process was killed before it could noti
   t.strictSame([...(outcomes[0] as Uint8Array)], [7])
 })
 
-t.test('the queue does not write while another process opens the folder', async (t) => {
+t.test('writes wait while another process is opening the queue directory', async (t) => {
   const folder = await folderOf(t)
   const { engine } = await openQueue(`file://${folder}`)
   await using other = await openQueue(`file://${await folderOf(t)}`)
@@ -147,7 +147,7 @@ t.test('the queue does not write while another process opens the folder', async 
   await engine.close()
 })
 
-t.test('a process can open a queue several times, and a folder with any path', async (t) => {
+t.test('a process can open the same queue twice, even with spaces or a very long path', async (t) => {
   const folder = join(await folderOf(t), 'with a blank', 'and a path that is too long for a socket'.repeat(4))
   const url = `file://${folder}`
   const [one, two] = await Promise.all([openQueue(url), openQueue(url)])
@@ -164,7 +164,7 @@ t.test('a process can open a queue several times, and a folder with any path', a
   t.equal(sockets.length, 1, 'closed queues remove their sockets')
 })
 
-t.test('invalid URLs are refused, and a folder may have a % in its name', async (t) => {
+t.test('rejects invalid file URLs, and accepts a directory name with an escaped %', async (t) => {
   for (const url of ['file:./50%off', 'file:', 'file:////host/share', 'file:./a%00b']) {
     await t.rejects(openQueue(url), { code: 'ERR_OPTION', message: /url must be file:.*%25 for a %, got / }, url)
   }
@@ -173,7 +173,7 @@ t.test('invalid URLs are refused, and a folder may have a % in its name', async 
   t.strictSame(await readdir(folder), ['50%off'])
 })
 
-t.test('one job per key is stored, and discarding it returns its bytes', async (t) => {
+t.test('stores one job per key, and returns its bytes when it is discarded', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   const keyed = { ...job('a'), isKeyed: true }
   t.strictSame([await engine.add(keyed), await engine.add(keyed)], ['stored', 'dropped'])
@@ -190,7 +190,7 @@ t.test('one job per key is stored, and discarding it returns its bytes', async (
   await engine.close()
 })
 
-t.test('a key can be used again each time its outcome expires, without other writes in between', async (t) => {
+t.test('a key is reusable each time its outcome expires, even with no writes in between', async (t) => {
   const engine = await open(await folderOf(t), { name: 'q', keepMs: 1 })
   const keyed = { ...job('nightly'), isKeyed: true }
   let done = 0
@@ -204,7 +204,7 @@ t.test('a key can be used again each time its outcome expires, without other wri
   await engine.close()
 })
 
-t.test('a queue in the format of a later release is refused and stays unchanged', async (t) => {
+t.test("rejects a queue in a later release's format, and leaves it unchanged", async (t) => {
   const folder = await folderOf(t)
   const url = `file://${folder}`
   const write = async (key: string[], value: unknown): Promise<void> => {
@@ -226,7 +226,7 @@ t.test('a queue in the format of a later release is refused and stays unchanged'
   await (await openQueue(url)).close()
 })
 
-t.test('more processes read a queue at a time than the 126 that LMDB allows by default', async (t) => {
+t.test("supports more concurrent readers than LMDB's default limit of 126", async (t) => {
   const folder = await folderOf(t)
   await using _ = await openQueue(`file://${folder}`)
   const child = run('readers', folder, '150')
@@ -234,7 +234,7 @@ t.test('more processes read a queue at a time than the 126 that LMDB allows by d
 })
 
 t.test(
-  'on a full disk new jobs are rejected, and stored ones survive',
+  'on a full disk, rejects new jobs and keeps the stored ones',
   {
     skip: spawnSync('prlimit', ['--version']).status !== 0 && 'LEFT OUT: there is no prlimit on this machine',
   },
@@ -258,7 +258,7 @@ t.test(
 )
 
 t.test(
-  'a queue continues after LMDB has failed, for all of its users in the process',
+  'all instances of a queue in the process recover from a fatal LMDB error',
   {
     skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has /dev/full',
   },
@@ -281,7 +281,7 @@ t.test(
   },
 )
 
-t.test('a process that exits during a write ends, and does not block the writes of others', async (t) => {
+t.test('process.exit() during a write exits cleanly, and does not block other writers', async (t) => {
   const folder = await folderOf(t)
   const { engine } = await openQueue(`file://${folder}`)
   for (const turns of ['1', '2']) {

@@ -27,6 +27,6 @@ async function newQueue(keep = 3_600_000): Promise<TestQueue> {
   }
 }
 
-t.test('durable work in a folder needs only the documented transactions of lmdb', (t) =>
+t.test("a file queue satisfies the durable job contract using only lmdb's documented transactions", (t) =>
   contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
 )

@@ -8,13 +8,13 @@ import { batchOptions, type Database } from '../../../lib/queue/lmdb/transaction
 import { openQueue } from '../../../lib/work/index.js'
 import { fillMeta } from '../fixtures/full-meta.js'
 
-t.test('users cannot install an older lmdb than the tests use', async (t) => {
+t.test('the lmdb peer dependency range matches the one that the tests use', async (t) => {
   const text = await readFile(join(import.meta.dirname, '../../../package.json'), 'utf8')
   const { peerDependencies, devDependencies } = JSON.parse(text) as Record<string, { readonly lmdb: string }>
   t.equal(peerDependencies?.lmdb, devDependencies?.lmdb)
 })
 
-t.test('no snapshot outlasts a read, so a blocked caller keeps no page from being reused', async (t) => {
+t.test('reads release their snapshot, so a blocked caller cannot prevent page reuse', async (t) => {
   const path = await realpath(await mkdtemp(join(tmpdir(), 'telepathine-queue-')))
   const database: Database = lmdb.open({ path, noSubdir: false, overlappingSync: false, ...batchOptions })
   const share = await openEnvironment(
@@ -40,7 +40,7 @@ t.test('no snapshot outlasts a read, so a blocked caller keeps no page from bein
   }
 })
 
-t.test('a backup that has not begun to copy is refused when its folder is closed', async (t) => {
+t.test('closing the environment rejects a backup that has not started copying', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
   t.teardown(() => rm(folder, { recursive: true, force: true }))
   const open = (): Database => lmdb.open({ path: join(folder, 'queue'), noSubdir: false })
@@ -50,7 +50,7 @@ t.test('a backup that has not begun to copy is refused when its folder is closed
 })
 
 t.test(
-  'reads and writes are rejected after LMDB has failed, until the folder is opened again',
+  'rejects reads and writes after a fatal LMDB error, until the environment is reopened',
   {
     skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has /dev/full',
   },
@@ -105,18 +105,18 @@ const otherVersions: Record<string, (database: Database) => object> = {
   },
 }
 for (const [name, change] of Object.entries(otherVersions)) {
-  t.test(`writes use the documented transactions of an lmdb that ${name}`, async (t) => {
+  t.test(`falls back to documented transactions if lmdb ${name}`, async (t) => {
     const { add, count } = await counter(t, change)
     t.strictSame([await add(), await add(), await add(), count()], [false, false, false, 3])
   })
 }
 
-t.test('writes use the documented transactions of an lmdb that ignores the options of batches', async (t) => {
+t.test('falls back to documented transactions if lmdb ignores the batch options', async (t) => {
   const { add, count } = await counter(t, () => ({}), {})
   t.strictSame([await add(), await add(), count()], [false, false, 2])
 })
 
-t.test('writes join batches after a first trial that did not get the lock in time', async (t) => {
+t.test('starts batching writes even if the first probe did not get the lock in time', async (t) => {
   const { database, add } = await counter(t, () => ({ getWriteTxnId: () => 0 }))
   t.equal(await add(), false)
   Reflect.deleteProperty(database, 'getWriteTxnId')

@@ -28,7 +28,7 @@ function macOS() {
 }
 
 t.test(
-  'on macOS a neighbour that refuses connections is dead only when its lock is free',
+  'on macOS, a process that refuses connections is dead only once its file lock is free',
   { skip: isWindows },
   async (t) => {
     const [path, system, id] = [await folder(t), macOS(), 'the_other_id']
@@ -58,7 +58,7 @@ t.test(
   },
 )
 
-t.test('a refusal counts alone without a lock file or without locks, but not after another error', async (t) => {
+t.test('treats a lock as free if its file is missing or unsupported, but as held on other errors', async (t) => {
   const socket = `${await folder(t)}/socket`
   const failing = (code: string) =>
     createLivenessLocks('darwin', () => {

@@ -8,7 +8,7 @@ import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn, type TestNeighbour } from '../fixtures/neighbour.js'
 import { isWindows } from '../../fixtures/platform.js'
 
-t.test('no process commits while another opens the folder', async (t) => {
+t.test('no process commits while another one is opening the directory', async (t) => {
   const path = await folder(t)
   const [writes, opens] = [await neighbourIn(t, path), await neighbourIn(t, path)]
   const order: string[] = []
@@ -27,7 +27,7 @@ t.test('no process commits while another opens the folder', async (t) => {
   t.strictSame(order, ['old', 'opened', 'new'])
 })
 
-t.test('eight processes that open at once take turns', async (t) => {
+t.test('eight processes that open the directory concurrently take turns', async (t) => {
   const path = await folder(t)
   const all = await Promise.all(Array.from({ length: 8 }, () => neighbourIn(t, path)))
   let committing = 0
@@ -51,7 +51,7 @@ t.test('eight processes that open at once take turns', async (t) => {
   )
 })
 
-t.test('a process with a lower id goes first, even if it comes after the others were asked', async (t) => {
+t.test('the process with the lower id opens first, even if it asks later', async (t) => {
   const path = await folder(t)
   const two = [await neighbourIn(t, path), await neighbourIn(t, path)]
   const [first, second] = two.toSorted((a, b) => (a.neighbours.id < b.neighbours.id ? -1 : 1)) as [
@@ -72,7 +72,7 @@ t.test('a process with a lower id goes first, even if it comes after the others 
   t.strictSame(order, ['first', 'second'])
 })
 
-t.test('the folder opens although a process is dead and another one does not answer', async (t) => {
+t.test('opens the directory despite a dead process and an unresponsive one', async (t) => {
   const path = await folder(t)
   const { neighbours } = await neighbourIn(t, path)
   if (!isWindows) {
@@ -100,7 +100,7 @@ t.test('commits resume when an opening process disconnects', async (t) => {
 })
 
 t.test(
-  'a process with the same id in another pid namespace is refused',
+  'rejects a process that has the same PID in another PID namespace',
   {
     skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has namespaces',
   },

@@ -3,7 +3,7 @@ import { recheckNotice } from '../../../lib/queue/embedded/notices.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
 
-t.test("new neighbours both look at the queue, as they missed each other's notices until then", async (t) => {
+t.test('two processes both poll the queue on connecting, to make up for missed notifications', async (t) => {
   const neighbour = await neighbourIn(t, await folder(t))
   const { neighbours, heard } = neighbour
   const { lines, greet } = await connectTo(t, neighbour)
@@ -17,7 +17,7 @@ t.test("new neighbours both look at the queue, as they missed each other's notic
   t.strictSame(lines(), [recheckNotice, 'job s'])
 })
 
-t.test('neighbours receive notices from each other, and the death of one is reported', async (t) => {
+t.test('processes exchange notifications, and detect when the other one dies', async (t) => {
   const path = await folder(t)
   const [one, other] = [await neighbourIn(t, path), await neighbourIn(t, path)]
   other.meet(one.neighbours.id, other.neighbours.id)
@@ -37,7 +37,7 @@ t.test('neighbours receive notices from each other, and the death of one is repo
   t.strictSame(one.dead, [other.neighbours.id])
 })
 
-t.test('notices for a neighbour that does not read take little memory, and it looks when it reads again', async (t) => {
+t.test('bounds the buffer for a stalled reader, and tells it to poll once it resumes', async (t) => {
   const neighbour = await neighbourIn(t, await folder(t))
   const { neighbours, heard } = neighbour
   const { socket, lines, greet } = await connectTo(t, neighbour)

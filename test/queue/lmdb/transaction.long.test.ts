@@ -30,7 +30,7 @@ function opened(t: Test, path: string): Database {
   return database
 }
 
-t.test('a process that blocks its event loop during a write does not block the writes of others', async (t) => {
+t.test('a process that blocks its event loop during a write does not block other writers', async (t) => {
   const path = await folder(t)
   const queue = await openQueue(`file:${path}`)
   t.teardown(() => queue.close())
@@ -44,14 +44,14 @@ t.test('a process that blocks its event loop during a write does not block the w
   t.strictSame(await once(child, 'exit'), [0, null])
 })
 
-t.test('an uncaught error during a write ends the process as usual', async (t) => {
+t.test('an uncaught error during a write crashes the process as usual', async (t) => {
   const child = writer(t, await folder(t), 'throw')
   const [printed, ended] = await Promise.all([text(child.stderr), once(child, 'exit')])
   t.match(printed, 'my own mistake')
   t.strictSame(ended, [1, null])
 })
 
-t.test('the event loop goes on while another process keeps the lock', async (t) => {
+t.test('the event loop keeps running while another process holds the write lock', async (t) => {
   const path = await folder(t)
   const database = opened(t, path)
   const child = writer(t, path, 'hold')
@@ -65,7 +65,7 @@ t.test('the event loop goes on while another process keeps the lock', async (t) 
   t.strictSame(seen, [true])
 })
 
-t.test('a thread commits the changes, unless all threads stay busy', async (t) => {
+t.test('commits on a background thread, or synchronously if no thread becomes available', async (t) => {
   const database = opened(t, await folder(t))
   const { transactionSync } = database as { transactionSync: (...args: unknown[]) => unknown }
   const calls = t.capture(database, 'transactionSync', transactionSync as never)

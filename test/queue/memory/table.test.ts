@@ -4,7 +4,7 @@ import { MemoryTable } from '../../../lib/queue/memory/table.js'
 
 const all = { start: ['n'], end: ['n', '\u{10ffff}'] }
 
-t.test('a table keeps thousands of rows sorted while they come and go', async (t) => {
+t.test('keeps rows sorted through thousands of random puts and removals', async (t) => {
   const table = new MemoryTable()
   const expected = new Map<number, number>()
   const random = seededRandom(1)
@@ -22,7 +22,7 @@ t.test('a table keeps thousands of rows sorted while they come and go', async (t
   }
 })
 
-t.test('a range has every text, and no bytes are shared with callers', async (t) => {
+t.test('ranges include non-BMP keys, and stored bytes are copied rather than shared', async (t) => {
   const table = new MemoryTable()
   const bytes = Uint8Array.of(1)
   for (const name of ['\ufffd', '\u{1f600}', 'a']) table.put(['n', name], [bytes])

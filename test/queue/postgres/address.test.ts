@@ -5,7 +5,7 @@ import { getPoolConfig, isPool, poolUrl, redactUrl } from '../../../lib/queue/po
 import { getConnectTimeoutMs } from '../../../lib/queue/postgres/connection.js'
 import { openQueue } from '../../../lib/work/index.js'
 
-t.test('a URL is shown without its login and its query', async (t) => {
+t.test('a displayed URL omits the credentials and the query string', async (t) => {
   for (const [url, shown] of [
     ['postgres://me:secret@db:5432/app', 'postgres://db:5432/app'],
     ['postgresql://me:se@cr:et@[::1]/app?sslmode=verify-full', 'postgresql://[::1]/app'],
@@ -18,7 +18,7 @@ t.test('a URL is shown without its login and its query', async (t) => {
   }
 })
 
-t.test('a URL with a mistake is refused without its password', async (t) => {
+t.test('rejects a malformed URL without leaking its password', async (t) => {
   const passwords = ['secret/1', '1/secret', '1?secret', '1#secret', 'a@secret/1']
   const others = ['postgres:me:secret@db', 'postgress://me:secret@db', ' postgres://me:secret@db', 'password=secret']
   for (const url of [...passwords.map((it) => `postgres://me:${it}@db/app`), 'postgres://me:secret@a,b/c', ...others]) {
@@ -28,7 +28,7 @@ t.test('a URL with a mistake is refused without its password', async (t) => {
   }
 })
 
-t.test('the copy of a pool has its hidden secrets and the defaults of pg', async (t) => {
+t.test("the config copied from a pool includes its hidden secrets and pg's defaults", async (t) => {
   const pool = new pg.Pool({ host: 'db', database: 'app', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: 50 })
   t.match(getPoolConfig(pool), { host: 'db', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: undefined })
   t.equal(poolUrl(pool), 'postgres://db/app')
@@ -41,12 +41,12 @@ t.test('the copy of a pool has its hidden secrets and the defaults of pg', async
   }
 })
 
-t.test('the copy of a pool has its settings for sockets and logins, but not its limits for statements', async (t) => {
+t.test('the config copied from a pool keeps socket and auth settings, but not query_timeout', async (t) => {
   const copied = { keepAlive: true, keepAliveInitialDelayMillis: 7, scramMaxIterations: 1e6 }
   t.match(getPoolConfig(new pg.Pool({ ...copied, query_timeout: 1 })), { ...copied, query_timeout: undefined })
 })
 
-t.test('the time to connect comes from the pool, the URL or the environment, and is never endless', async (t) => {
+t.test('the connect timeout comes from the pool, URL or environment, and is always finite', async (t) => {
   const limits = (variable: string): number[] => {
     process.env['PGCONNECT_TIMEOUT'] = variable
     const ofUrls = [0, 2, 1e9].map((seconds) => ({ connectionString: `postgres://db?connect_timeout=${seconds}` }))
@@ -58,7 +58,7 @@ t.test('the time to connect comes from the pool, the URL or the environment, and
   t.strictSame(limits('30'), [30_000, 9, 30_000, 2_000, 2 ** 31 - 1])
 })
 
-t.test('a pool that connects by functions has no copy', async (t) => {
+t.test('does not copy the config of a pool whose options contain functions', async (t) => {
   class Other extends pg.Client {}
   for (const options of [
     { password: () => 'token' },
@@ -71,7 +71,7 @@ t.test('a pool that connects by functions has no copy', async (t) => {
   }
 })
 
-t.test('a client is no pool', async (t) => {
+t.test('rejects a pg Client passed instead of a Pool', async (t) => {
   t.strictSame([new pg.Pool(), new pg.Client(), {}, null].map(isPool), [true, false, false, false])
   await t.rejects(openQueue(new pg.Client() as never), {
     code: 'ERR_OPTION',

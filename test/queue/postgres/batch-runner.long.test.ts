@@ -19,12 +19,12 @@ const lock = (engine: Engine, signal = new AbortController().signal, lost: (why:
   engine.locks?.lock({ name: 'l', signal, lost })
 const tryLock = (engine: Engine) => lock(engine, AbortSignal.abort())
 
-t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
+t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   const newSchema = (): TestSchema => new TestSchema(server.url)
 
-  await t.test('count a job with predecessors as delayed while another step moves it from the inbox', async (t) => {
+  await t.test('a job with dependencies is counted as delayed while it is being moved from the inbox', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     await tap.engine.add(job('first'))
@@ -38,7 +38,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(rows[0]?.depths.slice(1), [1, 1, 0, 0])
   })
 
-  await t.test('count the jobs after a retried job as delayed, until that has succeeded', async (t) => {
+  await t.test('jobs that depend on a retried job are counted as delayed until it succeeds', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     await engine.add(job('first'))
@@ -53,7 +53,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await until(() => received.length === 3)
   })
 
-  await t.test('warn if borrowed connections cannot confirm the commit of an adapter', async (t) => {
+  await t.test('warns if borrowed connections cannot confirm a commit made through a client adapter', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const client = await schema.connect()
@@ -65,7 +65,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
   })
   t.jobs = 4
 
-  t.test('128 jobs under way share their statements', async (t) => {
+  t.test('128 in-flight jobs are batched into at most one statement per two jobs', async (t) => {
     const [producer, worker] = await newSchema().pair(t)
     await worker.engine.consume('s', 128, (delivery) => void worker.engine.finish(delivery, success))
     let jobs = 0
@@ -82,7 +82,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.ok(producer.statements + worker.statements <= jobs / 2, `${producer.statements + worker.statements} statements`)
   })
 
-  t.test('a job whose delivery was lost on its way comes again, as the same attempt', async (t) => {
+  t.test('a job whose delivery response was lost is redelivered as the same attempt', async (t) => {
     const tap = await newSchema().open(t)
     await tap.engine.add(job('a'))
     tap.loseAnswer('wants')
@@ -90,7 +90,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.match(await first(received), { token: 'a', attempt: 1 })
   })
 
-  t.test('a repeated requeue does not touch the next delivery of its job', async (t) => {
+  t.test("a retried requeue does not affect the job's next delivery", async (t) => {
     const tap = await newSchema().open(t)
     await tap.engine.add(job('a'))
     const received = await receiving(tap.engine)
@@ -106,7 +106,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     )
   })
 
-  t.test('a look that arrives after its time limit frees no job', async (t) => {
+  t.test('a poll that reaches the server after timing out does not release any job', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     let late = ''
@@ -123,7 +123,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await schema.sql('select state, turn from @.jobs'), [{ state: 'held', turn: 1 }])
   })
 
-  t.test('a refused process loses its jobs at once, and keeps its locks', async (t) => {
+  t.test('a process that refuses connections loses its jobs immediately, but keeps its locks', async (t) => {
     const [gone, heir] = await newSchema().pair(t)
     await Promise.all(['begun', 'parked'].map((token) => gone.engine.add(job(token))))
     const held = await receiving(gone.engine)
@@ -154,7 +154,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await heir.engine.outcome('parked'), undefined, 'only the present holder buries a job')
   })
 
-  t.test('the jobs of a process whose lease has ended are doubtful, and cost an attempt', async (t) => {
+  t.test('an expired lease uses up an attempt, and marks its jobs as possible redeliveries', async (t) => {
     const schema = newSchema()
     const [silent, heir] = await schema.pair(t)
     const { process } = silent.engine.notices
@@ -172,7 +172,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await heir.engine.isCurrent(delivery), false)
   })
 
-  t.test('a lock passes on at the end of the lease, and its holder learns of it', async (t) => {
+  t.test("a lock passes on when its holder's lease expires, and the holder is notified", async (t) => {
     const schema = newSchema()
     const [holder, heir] = await schema.pair(t)
     const reasons: string[] = []
@@ -186,14 +186,14 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await tryLock(holder.engine), undefined, 'the late release frees nothing')
   })
 
-  t.test('a lock whose grant was lost on its way is free again', async (t) => {
+  t.test('a lock is released if the response that granted it was lost', async (t) => {
     const [one, other] = await newSchema().pair(t)
     one.loseAnswer('tried_locks')
     await t.rejects(lock(one.engine) as Promise<unknown>, { code: 'ERR_QUEUE' })
     t.ok(await lock(other.engine))
   })
 
-  t.test('waiters get a lock after the first of them has lost its place in line', async (t) => {
+  t.test("waiters still get a lock after the first one's request row is deleted", async (t) => {
     const schema = newSchema()
     const [holder, waiter] = await schema.pair(t)
     const held = await lock(holder.engine)
@@ -204,7 +204,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await Promise.all(waits), ['held', 'held'])
   })
 
-  t.test('an outcome ends the wait of more jobs than one statement handles', async (t) => {
+  t.test('finishing a job unblocks more dependents than fit in one statement', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     await engine.add(job('root'))
@@ -216,7 +216,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await schema.sql('select from @.nudges'), [])
   })
 
-  t.test('the end of a predecessor costs by its waiters, and no statement handles all links', async (t) => {
+  t.test('finishing a dependency reads only its own links, and large link sets are not batched', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { engine } = tap
@@ -246,7 +246,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await schema.sql(`select from @.jobs where service = 's' and state <> 'done'`), [])
   })
 
-  t.test('a job keeps the failure of a predecessor that a sweep removes right after it is stored', async (t) => {
+  t.test("a job still sees its dependency's failure after that dependency has been swept", async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     await engine.add(job('cancelled'))
@@ -258,7 +258,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await engine.add(job('late', after('heir', 'cancelled'))), { unknown: 'cancelled' })
   })
 
-  t.test('counts, lists, groups, rules, changes and evictions go on beyond a page', async (t) => {
+  t.test('counts, lists, value groups, rules, changes and evictions span multiple pages', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const gone = '00000000-0000-4000-8000-000000000000'
@@ -285,7 +285,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await until(async () => (await sorted())[0]?.waiting === 8_500)
   })
 
-  t.test('very many held jobs are compared, counted, listed and evicted by holder', async (t) => {
+  t.test('12,000 held jobs are reconciled, counted, listed and evicted in groups by holder', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const insert = `insert into @.jobs (token, id, due, rank, state, service, bytes, holder)
@@ -317,7 +317,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await schema.sql(`select from @.jobs where state <> 'ready'`), [])
   })
 
-  t.test('a look frees forgotten locks only in the range that it compares', async (t) => {
+  t.test('a poll releases unknown locks only within the id range that it reports', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { process } = tap.engine.notices
@@ -335,7 +335,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     ['failed', 'directly'],
     ['failed', 'through the inbox'],
   ] as const) {
-    t.test(`the key of a ${fate} job with very many links is used again ${way}, in several statements`, async (t) => {
+    t.test(`reusing a ${fate} job's key ${way} updates its many links in bounded batches`, async (t) => {
       const schema = newSchema()
       const tap = await schema.open(t)
       await schema.sql(`create table @.touched (by bigint);
@@ -372,7 +372,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     })
   }
 
-  t.test('a large blob is written in pieces, shows only when it is whole, and leaves no piece', async (t) => {
+  t.test('a large blob is written in chunks, is visible only when complete, and is fully deleted', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { engine } = tap
@@ -395,7 +395,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await until(async () => (await sizes()).length === 0)
   })
 
-  t.test('a burst of cancellations shares statements, and each gets its own answer', async (t) => {
+  t.test('concurrent cancellations are batched, and each gets its own result', async (t) => {
     const tap = await newSchema().open(t)
     const sizes = Array.from({ length: 500 }, (_, n) => (n < 8 ? 200_000 + n : n))
     await Promise.all(sizes.map((size) => tap.engine.add(job(`j${size}`, { bytes: Buffer.alloc(size) }))))
@@ -408,7 +408,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.ok(tap.statements - before < 100, `${tap.statements - before} statements`)
   })
 
-  t.test('no statement uploads much more than half a megabyte, whatever comes at once', async (t) => {
+  t.test('no statement uploads more than 600 kB, even under a burst of writes', async (t) => {
     const tap = await newSchema().open(t)
     const { engine } = tap
     let most = 0
@@ -426,7 +426,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.ok(most < 600_000, `${most} bytes`)
   })
 
-  t.test('a burst of blobs does not hold up a value', async (t) => {
+  t.test('a burst of blob writes does not block a value read', async (t) => {
     const { engine } = await newSchema().open(t)
     let stored = 0
     const burst = Array.from({ length: 100 }, (_, n) => engine.putBlob(`b${n}`, success, true).then(() => stored++))
@@ -435,7 +435,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await Promise.all(burst)
   })
 
-  t.test('a look also ends the locks that were released just before it', async (t) => {
+  t.test('a poll also removes locks that were released just before it', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const released = (await lock(engine))?.release()
@@ -444,7 +444,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await schema.sql('select from @.locks'), [])
   })
 
-  t.test('a burst of locks is granted in several steps', async (t) => {
+  t.test('700 concurrent lock requests are all granted, with distinct tokens', async (t) => {
     const { engine } = await newSchema().open(t)
     const request = { signal: new AbortController().signal, lost: t.fail }
     setMaxListeners(0, request.signal)
@@ -455,32 +455,29 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await Promise.all(held.map(async (each) => each?.release()))
   })
 
-  t.test(
-    'under an old snapshot, searches skip the jobs that are gone, and a job that comes back is found',
-    async (t) => {
-      const schema = new TestSchema(await server.fresh())
-      const tap = await schema.open(t)
-      const client = await schema.connect()
-      t.teardown(() => client.end())
-      await client.query('begin isolation level repeatable read; select 1')
-      await tap.engine.add(job('old', { delayMs: 600_000 }))
-      await schema.sql(`insert into @.jobs (token, id, due, rank, state, service)
+  t.test('with an old snapshot open, scans skip finished jobs but find one that becomes ready', async (t) => {
+    const schema = new TestSchema(await server.fresh())
+    const tap = await schema.open(t)
+    const client = await schema.connect()
+    t.teardown(() => client.end())
+    await client.query('begin isolation level repeatable read; select 1')
+    await tap.engine.add(job('old', { delayMs: 600_000 }))
+    await schema.sql(`insert into @.jobs (token, id, due, rank, state, service)
       select 'j' || n, nextval('@.serials'), 4e12, 10, 'ready', 's' from generate_series(1, 10000) n;
       update @.jobs set state = 'done' where state = 'ready'`)
-      let shortcuts = 0
-      tap.intercept = (args, send) => ((shortcuts += Number(args.includes('"floors"'))), send())
-      const received = await receiving(tap.engine, Infinity)
-      const isEnough = (n: number): boolean => n > 11 && shortcuts >= 3
-      for (let n = 1; !isEnough(n); n++) {
-        await tap.engine.add(job(`new ${n}`, { priority: n % 11 }))
-        await until(() => received.length === n)
-      }
-      await schema.sql(`update @.jobs set state = 'ready' where token = 'old'`)
-      await t.resolves(until(() => received.at(-1)?.token === 'old'))
-    },
-  )
+    let shortcuts = 0
+    tap.intercept = (args, send) => ((shortcuts += Number(args.includes('"floors"'))), send())
+    const received = await receiving(tap.engine, Infinity)
+    const isEnough = (n: number): boolean => n > 11 && shortcuts >= 3
+    for (let n = 1; !isEnough(n); n++) {
+      await tap.engine.add(job(`new ${n}`, { priority: n % 11 }))
+      await until(() => received.length === n)
+    }
+    await schema.sql(`update @.jobs set state = 'ready' where token = 'old'`)
+    await t.resolves(until(() => received.at(-1)?.token === 'old'))
+  })
 
-  t.test('a key is free once its outcome has expired, even if no process has removed that', async (t) => {
+  t.test('a key is reusable once its outcome has expired, even before it is swept', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const keyed = job('k', { isKeyed: true })
@@ -491,7 +488,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await engine.add(keyed), 'stored')
   })
 
-  t.test('processes that reuse the keys of linked jobs do not deadlock', async (t) => {
+  t.test('processes that reuse the keys of dependent jobs do not deadlock', async (t) => {
     const schema = newSchema()
     const taps = await schema.pair(t)
     const errors: unknown[] = []
@@ -510,7 +507,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame([new Set(await Promise.all(adds)), errors], [new Set(['stored']), []])
   })
 
-  t.test('jobs, outcomes and blobs arrive that exceed the bytes of a statement', async (t) => {
+  t.test('stores jobs, outcomes and blobs that exceed the statement size limit', async (t) => {
     const { engine } = await newSchema().open(t)
     const bytes = Buffer.alloc(1_100_000, 'abc')
     await Promise.all(['a', 'b'].map((token) => engine.add(job(token, { bytes }))))
@@ -522,7 +519,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.ok(found.every((each) => each !== undefined && bytes.equals(each)))
   })
 
-  t.test('changes of records are reported by name, and a removal as any change', async (t) => {
+  t.test('changes() lists changed records by name, but returns undefined after a removal', async (t) => {
     const { records } = (await newSchema().open(t)).engine
     let mark: string | undefined
     const changed = async () => {
@@ -538,7 +535,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame([await changed(), await changed()], [undefined, []])
   })
 
-  t.test('a step reads few pages of a large queue, though the statistics say that it is empty', async (t) => {
+  t.test('a statement reads few pages of a large queue, even if the statistics say it is empty', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const received = await receiving(tap.engine, 1)

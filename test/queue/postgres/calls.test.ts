@@ -1,7 +1,7 @@
 import t from 'tap'
 import { batched, CallQueue } from '../../../lib/queue/postgres/calls.js'
 
-t.test('a statement takes one call for each key, and a bounded number of calls and bytes', async (t) => {
+t.test('a batch has at most one call per key, and is limited by count and size', async (t) => {
   const calls = new CallQueue<string, void>()
   const take = (): string[] => calls.take((item) => item.charAt(0)).map(({ item }) => item)
   for (const item of ['a1', 'a2', 'b1', 'a3']) void calls.add(item)
@@ -12,7 +12,7 @@ t.test('a statement takes one call for each key, and a bounded number of calls a
   t.strictSame([calls.take().length, calls.take().length], [1_000, 1])
 })
 
-t.test('calls that a statement leaves unanswered go into the next one', async (t) => {
+t.test('calls that get no result from a statement move to the next batch', async (t) => {
   const batches: number[][] = []
   const double = batched(async (items: number[]) => {
     batches.push(items)
@@ -22,7 +22,7 @@ t.test('calls that a statement leaves unanswered go into the next one', async (t
   t.strictSame(batches, [[1, 2, 3], [3]])
 })
 
-t.test('a failed statement rejects the calls that wait, and later calls run again', async (t) => {
+t.test('a failed statement also rejects the queued calls, but later calls succeed', async (t) => {
   const late: Promise<unknown>[] = []
   const echo = batched(async (items: string[]): Promise<string[]> => {
     if (items[0] !== 'bad') return items
@@ -33,7 +33,7 @@ t.test('a failed statement rejects the calls that wait, and later calls run agai
   t.strictSame(await Promise.all([...late, echo('good')]), ['down', 'good'])
 })
 
-t.test('groups share a statement, and take turns if their calls do not fit', async (t) => {
+t.test('groups share a batch, and are served round-robin if their calls do not fit', async (t) => {
   const batches: string[][] = []
   const send = batched(async (items: string[]) => (batches.push([...items]), items))
   await Promise.all(['a1', 'b1', 'a2'].map((item) => send(item, 0, item.charAt(0))))

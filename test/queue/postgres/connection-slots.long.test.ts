@@ -46,7 +46,7 @@ function holdAnswer(tapped: Tapped, text: string): Promise<(code?: string) => vo
   })
 }
 
-const restart = t.test('operations wait for a server that restarts, and a stop does not', options, async (t) => {
+const restart = t.test('operations wait for a restarting server, but shutdown does not', options, async (t) => {
   const server = await postgres()
   // Otherwise PgBouncer can hold a background statement past the queue's 5 s limit, which fails waiting operations.
   const pooler = await pgbouncer(server, ['query_wait_timeout = 1'])
@@ -109,30 +109,34 @@ const restart = t.test('operations wait for a server that restarts, and a stop d
   await Promise.all(stops)
 })
 
-const outage = t.test('operations fail at once in a long outage, and wait again in the next', options, async (t) => {
-  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-  relay.target = server.port
-  const queue = await openQueue(server.url.replace(`:${server.port}`, `:${relay.port}`))
-  t.teardown(() => queue.close().then(() => server.remove()))
-  const store = queue.store('s')
-  await server.kill()
-  t.equal(await endOf(store.get('a')), 'unsent')
-  const before = relay.connections
-  t.strictSame([await endOf(store.set('a', 1)), await endOf(queue.lock('l', () => 1))], ['unsent', 'unsent'])
-  t.ok(relay.connections - before < 50, 'a wait makes a hundred tries')
-  await server.start()
-  await until(async () => (await endOf(store.get('a'))) === 'done')
+const outage = t.test(
+  'operations fail fast during a long outage, but wait again in the next outage',
+  options,
+  async (t) => {
+    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+    relay.target = server.port
+    const queue = await openQueue(server.url.replace(`:${server.port}`, `:${relay.port}`))
+    t.teardown(() => queue.close().then(() => server.remove()))
+    const store = queue.store('s')
+    await server.kill()
+    t.equal(await endOf(store.get('a')), 'unsent')
+    const before = relay.connections
+    t.strictSame([await endOf(store.set('a', 1)), await endOf(queue.lock('l', () => 1))], ['unsent', 'unsent'])
+    t.ok(relay.connections - before < 50, 'a wait makes a hundred tries')
+    await server.start()
+    await until(async () => (await endOf(store.get('a'))) === 'done')
 
-  relay.target = await freePorts(1)
-  relay.reset()
-  const tries = relay.connections
-  const read = endOf(store.get('a'))
-  await until(() => relay.connections > tries + 5)
-  relay.target = server.port
-  t.equal(await read, 'done')
-})
+    relay.target = await freePorts(1)
+    relay.reset()
+    const tries = relay.connections
+    const read = endOf(store.get('a'))
+    await until(() => relay.connections > tries + 5)
+    relay.target = server.port
+    t.equal(await read, 'done')
+  },
+)
 
-t.test('a server that stays up', options, async (t) => {
+t.test('while the server stays up', options, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
 
@@ -140,7 +144,7 @@ t.test('a server that stays up', options, async (t) => {
     ['a lost connection', '57P01', 'done'],
     ['another failure', undefined, 'unsent'],
   ] as const) {
-    await t.test(`${why} repeats no sent write, and the operations behind it are ${behind}`, async (t) => {
+    await t.test(`after ${why}, a sent write is not retried, and queued operations are ${behind}`, async (t) => {
       const tapped = await new TestSchema(server.url).open(t)
       const { engine } = tapped
       const store = new Queue('', engine).store('s')
@@ -166,7 +170,7 @@ t.test('a server that stays up', options, async (t) => {
     })
   }
 
-  await t.test('a clear that has removed a page does not count as unsent', async (t) => {
+  await t.test('a clear() that fails after deleting one page is reported as possibly executed', async (t) => {
     const tapped = await new TestSchema(server.url).open(t)
     const store = new Queue('', tapped.engine).store('s')
     await Promise.all(Array.from({ length: 1_001 }, (_, n) => store.set(`k${n}`, n)))
@@ -174,7 +178,7 @@ t.test('a server that stays up', options, async (t) => {
     t.equal(await endOf(store.clear()), 'unknown')
   })
 
-  await t.test('a job whose large result cannot be read does not count as unsent', async (t) => {
+  await t.test('a job whose large result cannot be read is reported as possibly executed', async (t) => {
     const tapped = await new TestSchema(server.url).open(t)
     const peer = await new Telepathine(0).start().ready()
     t.teardown(() => peer.stop({ grace: 0 }))
@@ -186,7 +190,7 @@ t.test('a server that stays up', options, async (t) => {
 
   // Wait for the other tests, because `warningsOf` captures warnings from the whole process.
   await Promise.all([restart, outage])
-  await t.test('a role without the catalog opens the queue, gets one warning, and reconnects', async (t) => {
+  await t.test('a role without catalog access can open the queue and reconnect, with one warning', async (t) => {
     const url = await server.fresh()
     await sql(url, `create role app login password '${password}'`)
     await sql(url, `grant create on database ${new URL(url).pathname.slice(1)} to app`)
@@ -203,7 +207,7 @@ t.test('a server that stays up', options, async (t) => {
     t.match({ warnings, count: warnings.length }, { warnings: [/not read pg_stat_activity, pg_settings/], count: 1 })
   })
 
-  await t.test('a pipelining client closes without the answer that it waits for', async (t) => {
+  await t.test('a pipelined connection closes without waiting for a pending response', async (t) => {
     const pool = new pg.Pool({ connectionString: server.url, pipeline: true })
     const connection = await PgConnection.open(pool, '', () => undefined)
     const answer = t.rejects(connection.query('select pg_sleep(600)'), /terminated/)

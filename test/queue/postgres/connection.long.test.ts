@@ -44,7 +44,7 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
 
   for (const isBorrowed of [false, true]) {
     await t.test(
-      `fails each kind of write as not executed, on ${isBorrowed ? 'borrowed' : 'own'} connections`,
+      `rejects every kind of write as not executed, on ${isBorrowed ? 'borrowed' : 'own'} connections`,
       async (t) => {
         const [role, relay] = [await newRole(), await Relay.open(t)]
         relay.target = server.port
@@ -101,7 +101,7 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
     )
   }
 
-  await t.test('answers each kind of read, also beside refused writes', async (t) => {
+  await t.test('serves every kind of read, even while writes are being rejected', async (t) => {
     const role = await newRole()
     const queue = await openQueue(role.url, { name: role.name })
     const peer = await new Telepathine(0).start().ready()
@@ -148,29 +148,26 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
     }
   })
 
-  await t.test(
-    'shows watchers the outcomes that a replica receives, also if they fill several statements',
-    async (t) => {
-      const role = await newRole()
-      const engine = await open({ connectionString: role.url }, { name: role.name, keepMs: 60_000 })
-      t.teardown(() => engine.close())
-      const sizes = new Map<string, number | undefined>()
-      for (const token of 'abcd') {
-        await engine.add(job(token))
-        await engine.watch(token, (outcome) => sizes.set(token, outcome?.length))
-      }
-      await role.setReadOnly(true)
-      await untilRefused(() => engine.add(job('e')))
-      await sql(
-        server.url,
-        `update telepathine_${role.name}.jobs set state = 'done', outcome = repeat('x', 600000)::bytea`,
-      )
-      await until(() => sizes.size === 4)
-      t.strictSame(new Set(sizes.values()), new Set([600_000]))
-    },
-  )
+  await t.test('delivers replicated outcomes to watchers, even if reading them takes several statements', async (t) => {
+    const role = await newRole()
+    const engine = await open({ connectionString: role.url }, { name: role.name, keepMs: 60_000 })
+    t.teardown(() => engine.close())
+    const sizes = new Map<string, number | undefined>()
+    for (const token of 'abcd') {
+      await engine.add(job(token))
+      await engine.watch(token, (outcome) => sizes.set(token, outcome?.length))
+    }
+    await role.setReadOnly(true)
+    await untilRefused(() => engine.add(job('e')))
+    await sql(
+      server.url,
+      `update telepathine_${role.name}.jobs set state = 'done', outcome = repeat('x', 600000)::bytea`,
+    )
+    await until(() => sizes.size === 4)
+    t.strictSame(new Set(sizes.values()), new Set([600_000]))
+  })
 
-  await t.test('leaves no failed transaction open, on the schema of 1.2.0 with a strict isolation', async (t) => {
+  await t.test('leaves no failed transaction open, with the 1.2.0 schema and serializable isolation', async (t) => {
     const role = await newRole()
     const schema = `telepathine_${role.name}`
     await sql(

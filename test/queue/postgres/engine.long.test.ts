@@ -47,9 +47,9 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
   }
   const traits = { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }
   t.jobs = 4
-  t.test('does durable work', (t) => contract(t, newQueue, traits))
-  t.test('controls jobs', (t) => controlContract(t, newQueue))
-  if (released === undefined) t.test('has dedupe', async (t) => dedupeContract(t, await newQueue()))
-  t.test('has locks', async (t) => lockContract(t, (await newQueue()).open))
-  t.test('has values', async (t) => valueContract(t, (await newQueue()).open))
+  t.test('satisfies the durable job contract', (t) => contract(t, newQueue, traits))
+  t.test('satisfies the job control contract', (t) => controlContract(t, newQueue))
+  if (released === undefined) t.test('satisfies the dedupe contract', async (t) => dedupeContract(t, await newQueue()))
+  t.test('satisfies the lock contract', async (t) => lockContract(t, (await newQueue()).open))
+  t.test('satisfies the value contract', async (t) => valueContract(t, (await newQueue()).open))
 })

@@ -25,16 +25,16 @@ function rowsOf(plan: Plan): number {
 
 t.setTimeout(fileMs)
 
-t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false }, async (t) => {
+t.test('operator queries on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres({ autovacuum: 'off' })
   t.teardown(() => server.remove())
-  await t.test('as all engines do', async (t) => onCallContract(t, await openQueue(server.url)))
+  await t.test('satisfy the on-call operations contract', async (t) => onCallContract(t, await openQueue(server.url)))
 
   const fill = (schema: TestSchema, count: number, state: string, name: string) =>
     schema.sql(`insert into @.jobs (token, id, due, rank, state, service, bytes, outcome)
       select 't' || n, n, 4e12 + n / 8, 10, ${state}, (${name})::bytea, 'x', 'x' from generate_series(1, ${count}) n`)
 
-  await t.test('from a bounded number of rows, with stale and fresh statistics', async (t) => {
+  await t.test('read a bounded number of rows, with both stale and fresh statistics', async (t) => {
     const schema = new TestSchema(server.url)
     const tapped = await schema.open(t)
     const { engine } = tapped
@@ -81,7 +81,7 @@ t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false }, async (t
     }
   })
 
-  await t.test('about more names than a statement has', async (t) => {
+  await t.test('cover more job names than fit in one statement', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
     await fill(schema, 2_001, "(array['ready', 'dead'])[n % 2 + 1]", "'name' || n")
@@ -89,7 +89,7 @@ t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false }, async (t
     t.equal(survey.filter(({ waiting, dead = 0 }) => waiting + dead === 1).length, 2_001)
   })
 
-  await t.test('with pages of large outcomes that were stored in one millisecond', async (t) => {
+  await t.test('paginate large outcomes that were stored in the same millisecond', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
     await fill(schema, 7, "'done'", "'s'")

@@ -5,12 +5,12 @@ import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { job, success, TestSchema } from './fixtures/engines.js'
 
-t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
+t.test('process leases', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   t.jobs = 3
 
-  t.test('is renewed while a step waits for a row, and so is that of an entity', async (t) => {
+  t.test('process and entity leases are renewed while another statement waits for a row lock', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
     // Connect up front, because the statement waits for only 3 s.
@@ -33,7 +33,7 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
     await stuck
   })
 
-  t.test('ends with all row locks of a process that stops reading an answer', async (t) => {
+  t.test('a process that stops reading a response does not keep its row locks', async (t) => {
     const schema = new TestSchema(server.url)
     const tap = await schema.open(t)
     await Promise.all([1, 2, 3, 4].map((n) => tap.engine.add(job(`j${n}`, { bytes: Buffer.alloc(250_000) }))))
@@ -60,7 +60,7 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
     released.resolve()
   })
 
-  t.test('whose row is gone leaves no job held', async (t) => {
+  t.test("eviction releases a process's jobs even if its row has already been deleted", async (t) => {
     const schema = new TestSchema(server.url)
     const [gone, heir] = await schema.pair(t)
     const taken = deferred<unknown>()

@@ -3,7 +3,7 @@ import { groupEvents, functionsVersion } from '../../../lib/queue/postgres/wire.
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { TestSchema } from './fixtures/engines.js'
 
-t.test('a waiter learns who is first, and how many requests are ahead', { skip: noPostgres ?? false }, async (t) => {
+t.test('tells a lock waiter the head of the queue and its own position', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   const schema = new TestSchema(server.url)
   const [holder, waiter] = [await schema.open(t), await schema.open(t)]

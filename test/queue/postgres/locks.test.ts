@@ -66,7 +66,7 @@ for (const [count, reportsPlaces] of [
   [3, false],
 ] as const) {
   const where = `${count} processes${reportsPlaces ? '' : ', on an older schema'}`
-  t.test(`a line moves as fast as its holders finish, and few waiters poll, in ${where}`, async (t) => {
+  t.test(`a lock passes on promptly with little polling, in ${where}`, async (t) => {
     const { clock, counts, request } = sharedLock(t, count, reportsPlaces)
     await request(200, 14)
     await clock.tickAsync(200 * 25 - clock.now)
@@ -75,7 +75,7 @@ for (const [count, reportsPlaces] of [
   })
 }
 
-t.test('a line that stands still backs off until only the looks try', async (t) => {
+t.test('a waiter for a long-held lock backs off to the regular poll interval', async (t) => {
   const { clock, counts, request } = sharedLock(t, 2)
   await request(2, Infinity)
   await clock.tickAsync(5_500)
@@ -85,7 +85,7 @@ t.test('a line that stands still backs off until only the looks try', async (t) 
   t.equal(counts.tries, 10)
 })
 
-t.test('a slow line makes only its first waiters poll', async (t) => {
+t.test('when a lock passes on slowly, only the first waiters poll more often', async (t) => {
   const { clock, counts, request } = sharedLock(t, 50)
   await request(50, 10_000)
   await clock.tickAsync(9_000)

@@ -31,14 +31,14 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
   const { url } = server
   const openHere = (connectionString: string, name: string) => open({ connectionString }, { name, keepMs: 60_000 })
 
-  await t.test('ten processes create the schema at once', async (t) => {
+  await t.test('ten processes can create the schema concurrently', async (t) => {
     const engines = await Promise.all(Array.from({ length: 10 }, () => openHere(url, 'Ten-1')))
     t.strictSame(await sql(url, 'select count(*)::int from "telepathine_Ten-1".processes'), [{ count: 10 }])
     await Promise.all(engines.map((engine) => engine.close()))
     t.strictSame(await sql(url, 'select from "telepathine_Ten-1".processes'), [])
   })
 
-  await t.test('a role without the right to create uses the printed schema', async (t) => {
+  await t.test('a role without the CREATE privilege can use a schema created from the printed SQL', async (t) => {
     await sql(url, `create role plain login password '${password}'`)
     const plain = url.replace('//telepathine:', '//plain:')
     await t.rejects(openHere(plain, 'given'), {
@@ -56,12 +56,12 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     t.ok(await engine.values.replace('g', 'k', 0, Uint8Array.of(1)))
   })
 
-  await t.test('a schema of a later release is refused', async (t) => {
+  await t.test('rejects a schema created by a later release', async (t) => {
     await sql(url, `${schemaSql('later')} insert into telepathine_later.format values (2, '9.0.0')`)
     await t.rejects(openHere(url, 'later'), { code: 'ERR_QUEUE', message: /format 1, got 2: use telepathine 9.0.0/ })
   })
 
-  await t.test('the defaults of a database change nothing', async (t) => {
+  await t.test('works with nondefault isolation, bytea_output and search_path settings', async (t) => {
     const strict = await server.fresh()
     const settings = ['default_transaction_isolation = serializable', 'bytea_output = escape', "search_path = ''"]
     const name = new URL(strict).pathname.slice(1)
@@ -74,14 +74,14 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     t.match(await engines[0]?.depths(), [{ service: 's', waiting: tokens.length }])
   })
 
-  await t.test('no error shows the password', async (t) => {
+  await t.test('an authentication error does not leak the password', async (t) => {
     const wrong = `postgres://127.0.0.1:${server.port}/postgres?user=nobody&password=${password}`
     const error = await openQueue(wrong).catch((thrown: unknown) => thrown)
     t.match(error, { code: 'ERR_QUEUE', message: /^PostgreSQL: password authentication failed/ })
     t.notMatch(inspect(error), password)
   })
 
-  await t.test('the error names --require if such a file ends the thread', async (t) => {
+  await t.test('the error mentions --require if a preloaded file crashes the worker thread', async (t) => {
     const folder = t.testdir({ 'once.cjs': `if (process.env.BEGUN) throw new Error('twice')` })
     const program = `const { openQueue } = await import('./lib/work/index.ts')
       process.env.BEGUN = 'yes'
@@ -102,7 +102,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     t.equal(stdout, 'importing\nopened\n', stderr)
   })
 
-  await t.test('a URL connects with the defaults of pg, also with those that a thread cannot copy', async (t) => {
+  await t.test('a URL connection uses pg.defaults, even those that cannot be copied to a thread', async (t) => {
     const { ssl } = pg.defaults
     t.teardown(() => void (pg.defaults.ssl = ssl))
     for (const given of [true, { checkServerIdentity: () => undefined }]) {
@@ -111,7 +111,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     }
   })
 
-  await t.test('a pool connects within its own connectionTimeoutMillis', async (t) => {
+  await t.test("honors the pool's connectionTimeoutMillis", async (t) => {
     const mute = createServer((socket) => void socket.resume()).listen(0, '127.0.0.1')
     t.teardown(() => void mute.close())
     await once(mute, 'listening')
@@ -120,7 +120,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     await t.rejects(openQueue(pool), { code: 'ERR_QUEUE', message: /connection timeout after 123 ms/ })
   })
 
-  await t.test('a pool that connects by a function lends its connections, and stays open', async (t) => {
+  await t.test('borrows connections from a pool with a password function, and leaves the pool open', async (t) => {
     const login = { user: 'telepathine', database: 'postgres', password: async () => password }
     const pool = new pg.Pool({ host: '127.0.0.1', port: server.port, ...login, max: 1 })
     const queue = await openQueue(pool, { name: 'lent' })
@@ -130,7 +130,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     await pool.end()
   })
 
-  await t.test('a queue on a pool', async (t) => {
+  await t.test('a queue opened with a pg Pool', async (t) => {
     const pool = new pg.Pool({ connectionString: url, max: 2 })
     const queue = await openQueue(pool)
     const work = await dispatcherOf(t, queue)
@@ -174,7 +174,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       }
     })
 
-    await t.test('lets no transaction wait for the key of another', async (t) => {
+    await t.test('transactions that enqueue the same keys do not block each other', async (t) => {
       for (const each of [client, other]) await each.query('begin')
       await work.enqueue('note', 'a first', { client, key: 'a' })
       await work.enqueue('note', 'b first', { client: other, key: 'b' })
@@ -186,7 +186,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       await until(async () => (await blobs()) === 0)
     })
 
-    await t.test('orders the jobs of one transaction by after, and cancels one right after the commit', async (t) => {
+    await t.test('supports after within a transaction, and cancel() right after the commit', async (t) => {
       const warnings = await warningsOf(async () => {
         await client.query('begin')
         const first = await work.enqueue('note', 'first', { client, delay: 100 })
@@ -199,7 +199,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.strictSame([await drained(), warnings], [['first', 'second'], []])
     })
 
-    await t.test('keeps a job waiting whose predecessor loses its key to a later job', async (t) => {
+    await t.test('a job still waits if its dependency is dropped as a duplicate of a later job', async (t) => {
       await client.query('begin')
       const first = await work.enqueue('twin', '', { client, key: 'twin' })
       const second = await work.enqueue('note', 'second', { client, after: [first] })
@@ -211,7 +211,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.strictSame(await drained(), ['twin', 'second'])
     })
 
-    await t.test('warns of a client that is in no transaction, whatever shape its results have', async (t) => {
+    await t.test('warns about a client outside a transaction, whatever its result format', async (t) => {
       const query = (text: string, values: unknown[]) => client.query({ text, values, rowMode: 'array' })
       const clients = [
         client,
@@ -227,13 +227,13 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       }
     })
 
-    await t.test('stores the job of a process that has lost its lease in a pause', async (t) => {
+    await t.test("stores a job even if the process's lease expired during a stall", async (t) => {
       await client.query('begin; delete from telepathine.processes')
       await t.resolves(work.enqueue('note', 'thawed', { client }))
       await client.query('rollback')
     })
 
-    await t.test('lets no job run in silence whose predecessor fails and expires before the commit', async (t) => {
+    await t.test('fails a job, or warns, if its dependency fails and expires before the commit', async (t) => {
       const [early, late] = [await work.enqueue('unserved', ''), await work.enqueue('unserved', '')]
       await work.cancel(early)
       const warnings = await warningsOf(async () => {
@@ -249,7 +249,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.match([await drained(), warnings], [['late'], [new RegExp(`unknown job ${late}`)]])
     })
 
-    await t.test('refuses a client that cannot be part of the transaction', async (t) => {
+    await t.test('rejects a client that is invalid or connected to another database', async (t) => {
       for (const wrong of [pool, {}, null, 'client']) {
         await t.rejects(work.enqueue('note', '', { client: wrong as never }), { code: 'ERR_OPTION' })
       }

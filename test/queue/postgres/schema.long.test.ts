@@ -56,7 +56,7 @@ async function cooperate(t: Test, producer: Member, worker: Member, name: string
   t.ok((await tokenOf(producer)) < (await tokenOf(worker)))
 }
 
-t.test('beside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
+t.test('alongside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
   const [server, first, second] = await Promise.all([postgres(), earlier(), earlier(firstWithStores)])
   t.teardown(() => server.remove())
   await sql(server.url, `create role plain login password '${password}'`)
@@ -77,7 +77,7 @@ t.test('beside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
     ['upgraded from 1.2.0', functionsVersion, () => migrated(first.schemaSql, schemaSql)],
     ['upgraded and taken back', functionsVersion, () => migrated(second.schemaSql, schemaSql, second.schemaSql)],
   ] as const) {
-    await t.test(`a role that may not migrate has all features of both releases in a schema ${origin}`, async (t) => {
+    await t.test(`both releases work fully without migration privileges in a schema ${origin}`, async (t) => {
       const schema = await migrate()
       const warnings = await warningsOf(async () => {
         const [ours, theirs] = [await start(t, present, plainUrl, schema), await start(t, old, plainUrl, schema)]
@@ -89,7 +89,7 @@ t.test('beside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
     })
   }
 
-  await t.test('the owner upgrades the schema under a running process', async (t) => {
+  await t.test('the owner can upgrade the schema while a 1.3.0 process is running', async (t) => {
     const schema = new TestSchema(server.url)
     const [theirs, ours] = [await start(t, old, server.url, schema), await start(t, present, server.url, schema)]
     t.equal(ours.version, functionsVersion)
@@ -97,7 +97,7 @@ t.test('beside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
     await cooperate(t, theirs, ours, 'up')
   })
 
-  await t.test('the queue opens while the transaction of a migration tool is open', async (t) => {
+  await t.test("the queue opens while a migration tool's transaction is still uncommitted", async (t) => {
     const schema = await migrated(second.schemaSql)
     const tool = await schema.connect()
     t.teardown(() => tool.end())

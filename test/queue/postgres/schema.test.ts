@@ -6,12 +6,12 @@ import { functionsVersion } from '../../../lib/queue/postgres/wire.js'
 
 const statement = schemaSql('My-app').replaceAll(/^--.*\n/gm, '')
 
-t.test('the SQL is one statement, without what tools take for a placeholder, an escape or a comment', async (t) => {
+t.test('the SQL is one statement, with nothing that looks like a placeholder, escape or comment', async (t) => {
   t.match(statement.split('$migration$'), { length: 3, 0: /^do $/, 2: /^;\n$/ })
   t.equal(/[?%\\`@#]|\$[{\d]|(?<!:):\w|\{\{|--|\/\*|[^\n -~]/.exec(statement)?.[0], undefined)
 })
 
-t.test('the SQL changes only together with the version of the functions', async (t) => {
+t.test('any change to the SQL comes with a new functions version', async (t) => {
   const hash = createHash('sha256').update(statement.replaceAll(/\s/g, '')).digest('hex').slice(0, 16)
   t.strictSame(
     [functionsVersion, hash],
@@ -20,7 +20,7 @@ t.test('the SQL changes only together with the version of the functions', async 
   )
 })
 
-t.test('docs/postgres.sql is the SQL of the default queue', async (t) => {
+t.test('docs/postgres.sql matches the SQL for the default queue', async (t) => {
   const committed = readFileSync(new URL('../../../docs/postgres.sql', import.meta.url), 'utf8')
   t.ok(
     committed === schemaSql('telepathine'),

@@ -16,77 +16,85 @@ t.jobs = 5
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
 
 for (const route of ['directly', 'through PgBouncer']) {
-  t.test(`a standby that is away, ${route}`, { skip: noPgbouncer ?? false }, async (t) => {
-    const server = await postgres()
-    const database = route === 'directly' ? server : await pgbouncer(server)
-    const engine = await open({ connectionString: database.url }, { name: 'q', keepMs: 60_000 })
-    t.teardown(async () => {
-      await engine.close()
-      for (const each of new Set([database, server])) await each.remove()
-    })
-    const alter = async (how: string): Promise<void> => {
-      await sql(server.url, `alter system ${how}`)
-      await sql(server.url, 'select pg_reload_conf()')
-    }
-    const waiters = async (): Promise<number[]> =>
-      (await sql<{ pid: number }>(server.url, `${backends} and wait_event = 'SyncRep'`)).map(({ pid }) => pid)
-    await alter(`set client_min_messages = error`)
-    await alter(`set synchronous_standby_names = 'standby'`)
-    await until(async () => (await waiters()).length > 0)
-
-    // The second try finds the job from the first, which hasn't been replicated either.
-    for (const attempt of ['first', 'second']) {
-      let result: unknown
-      void engine.add(job('k', { isKeyed: true })).then(
-        (added) => (result = added),
-        (error: unknown) => (result = error),
-      )
-      await until(async () => {
-        await sql(server.url, 'select pg_cancel_backend(pid) from unnest($1::integer[]) pid', [await waiters()])
-        return result !== undefined
+  t.test(
+    `fails a commit whose wait for a missing standby is cancelled, connecting ${route}`,
+    { skip: noPgbouncer ?? false },
+    async (t) => {
+      const server = await postgres()
+      const database = route === 'directly' ? server : await pgbouncer(server)
+      const engine = await open({ connectionString: database.url }, { name: 'q', keepMs: 60_000 })
+      t.teardown(async () => {
+        await engine.close()
+        for (const each of new Set([database, server])) await each.remove()
       })
-      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, `${attempt} try`)
-    }
+      const alter = async (how: string): Promise<void> => {
+        await sql(server.url, `alter system ${how}`)
+        await sql(server.url, 'select pg_reload_conf()')
+      }
+      const waiters = async (): Promise<number[]> =>
+        (await sql<{ pid: number }>(server.url, `${backends} and wait_event = 'SyncRep'`)).map(({ pid }) => pid)
+      await alter(`set client_min_messages = error`)
+      await alter(`set synchronous_standby_names = 'standby'`)
+      await until(async () => (await waiters()).length > 0)
 
-    await until(async () => (await waiters()).length === 2)
-    const abandoned = await waiters()
-    await t.resolves(
-      until(async () => !(await waiters()).some((pid) => abandoned.includes(pid))),
-      'abandoned ones end',
-    )
-    await alter('reset synchronous_standby_names')
-    await until(async () => (await engine.add(job('k', { isKeyed: true })).catch(() => undefined)) !== undefined)
-  })
+      // The second try finds the job from the first, which hasn't been replicated either.
+      for (const attempt of ['first', 'second']) {
+        let result: unknown
+        void engine.add(job('k', { isKeyed: true })).then(
+          (added) => (result = added),
+          (error: unknown) => (result = error),
+        )
+        await until(async () => {
+          await sql(server.url, 'select pg_cancel_backend(pid) from unnest($1::integer[]) pid', [await waiters()])
+          return result !== undefined
+        })
+        t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, `${attempt} try`)
+      }
+
+      await until(async () => (await waiters()).length === 2)
+      const abandoned = await waiters()
+      await t.resolves(
+        until(async () => !(await waiters()).some((pid) => abandoned.includes(pid))),
+        'abandoned ones end',
+      )
+      await alter('reset synchronous_standby_names')
+      await until(async () => (await engine.add(job('k', { isKeyed: true })).catch(() => undefined)) !== undefined)
+    },
+  )
 }
 
-t.test('a client in no transaction does not hide a cancelled commit', { skip: noPostgres ?? false }, async (t) => {
-  const server = await postgres()
-  const schema = new TestSchema(server.url)
-  const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
-  const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
-  const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
-  t.match(borrower.setup, { isBorrowed: true })
-  const [client, admin] = [await schema.connect(), await schema.connect()]
-  t.teardown(() =>
-    Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
-      server.remove(),
-    ),
-  )
-  const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
-  const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
-  await alter(`set synchronous_standby_names = 'standby'`)
-  await until(async () => (await cancel()).rows.length > 0)
-  for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
-    let result: unknown
-    const settle = (value: unknown): void => void (result = value)
-    void transactions?.add(client, job(name), undefined).then(settle, settle)
-    await until(() => cancel().then(() => result !== undefined))
-    t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
-  }
-  await alter('reset synchronous_standby_names')
-})
+t.test(
+  'a client outside a transaction still reports a cancelled standby wait',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const server = await postgres()
+    const schema = new TestSchema(server.url)
+    const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
+    const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
+    const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
+    t.match(borrower.setup, { isBorrowed: true })
+    const [client, admin] = [await schema.connect(), await schema.connect()]
+    t.teardown(() =>
+      Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
+        server.remove(),
+      ),
+    )
+    const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
+    const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
+    await alter(`set synchronous_standby_names = 'standby'`)
+    await until(async () => (await cancel()).rows.length > 0)
+    for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
+      let result: unknown
+      const settle = (value: unknown): void => void (result = value)
+      void transactions?.add(client, job(name), undefined).then(settle, settle)
+      await until(() => cancel().then(() => result !== undefined))
+      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
+    }
+    await alter('reset synchronous_standby_names')
+  },
+)
 
-t.test('an engine with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
+t.test('with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
   const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
   relay.target = server.port
   const admin = await new TestSchema(server.url).connect()
@@ -98,7 +106,7 @@ t.test('an engine with a limit of three connections', { skip: noPostgres ?? fals
   const pids = async (): Promise<number[]> => (await admin.query<{ pid: number }>(backends)).rows.map(({ pid }) => pid)
   const lease = (key: string) => engine.values.replace('entities/t/leases', key, 0, success)
 
-  await t.test('replaces forgotten connections, and that of the leases before its time limit', async (t) => {
+  await t.test('replaces silently dropped connections, and the lease connection before it times out', async (t) => {
     await Promise.all([engine.add(job('a')), engine.depths(), engine.values.get('g', 'k')])
     const forgotten = await pids()
     relay.forget()
@@ -111,7 +119,7 @@ t.test('an engine with a limit of three connections', { skip: noPostgres ?? fals
     t.strictSame([forgotten.length, (await pids()).filter((pid) => forgotten.includes(pid))], [2, []])
   })
 
-  await t.test('keeps the connection of a slow statement about a lease', async (t) => {
+  await t.test('does not drop the connection during a slow lease statement', async (t) => {
     await admin.query(`create function slow() returns trigger language plpgsql
       as $$begin perform pg_sleep(2); return null; end$$;
       create trigger slow after insert on telepathine_q.entries execute function slow()`)
@@ -122,7 +130,7 @@ t.test('an engine with a limit of three connections', { skip: noPostgres ?? fals
 })
 
 t.test(
-  'forgotten connections that fill a connection limit end by themselves',
+  'silently dropped connections that exhaust the connection limit are closed automatically',
   { skip: noPostgres ?? false },
   async (t) => {
     const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
@@ -138,7 +146,7 @@ t.test(
   },
 )
 
-t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
+t.test('during a database failure', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   await sql(server.url, `create role app login password '${password}'; grant create on database postgres to app`)
   const schema = new TestSchema(server.url)
@@ -162,7 +170,7 @@ t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
     ['silent', /no response within 5 s|timeout/, () => server.pause(), () => server.resume()],
   ]
   for (const [name, message, begin, end] of faults) {
-    await t.test(`gives ERR_QUEUE while it is ${name}, and the work goes on afterwards`, async (t) => {
+    await t.test(`rejects with ERR_QUEUE while the database is ${name}, and recovers afterwards`, async (t) => {
       const deliveryOf = (token: string) => received.find((delivery) => delivery.token === token)
       await engine.add(job(name))
       await until(() => deliveryOf(name) !== undefined)

@@ -54,7 +54,7 @@ interface Driver {
   readonly clientOf: (tx: unknown) => { query(text: string, values: unknown[]): Promise<unknown> }
 }
 
-t.test('the drivers of the guide', { skip: noPostgres ?? false }, async (t) => {
+t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? false }, async (t) => {
   const folder = t.testdir({ 'package.json': '{ "type": "module" }' })
   await promisify(execFile)('npm', ['install', '--no-audit', '--no-fund', ...packages], { cwd: folder })
   const guide = await readFile(join(top, 'docs/postgres.md'), 'utf8')

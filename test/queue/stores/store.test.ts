@@ -16,7 +16,7 @@ function withStores(queue: Queue, replace: (own: EngineStores) => Partial<Engine
   return new Queue('memory:', { ...queue.engine, stores })
 }
 
-t.test('a store refuses bad arguments with a code, and changes nothing', async (t) => {
+t.test('rejects invalid arguments with an error code, and leaves the store unchanged', async (t) => {
   await using queue = await openQueue('memory:')
   const store = queue.store('s')
   await store.set('k', 1)
@@ -55,12 +55,12 @@ t.test('a store refuses bad arguments with a code, and changes nothing', async (
   t.equal(await store.get('k'), 1)
 })
 
-t.test('an engine without stores names those that have them', async (t) => {
+t.test('the error for an engine without stores lists the engines that support them', async (t) => {
   const message = /postgres:.*file:.*memory:/
   t.throws(() => new Queue('nats://', {} as Engine).store('s'), { code: 'ERR_OPTION', message })
 })
 
-t.test('updates of one key share a commit, and one that changes nothing needs none', async (t) => {
+t.test('concurrent updates of a key share a commit, and a no-op update does not commit', async (t) => {
   await using queue = await openQueue('memory:')
   let changes = 0
   const store = withStores(queue, (own) => ({
@@ -74,7 +74,7 @@ t.test('updates of one key share a commit, and one that changes nothing needs no
   t.equal(changes, 2)
 })
 
-t.test('a read never gets the answer to a request from before its call', async (t) => {
+t.test('a read never reuses the response to a request that was sent before it was called', async (t) => {
   await using queue = await openQueue('memory:')
   let late: Promise<unknown> | undefined
   const store: ReturnType<Queue['store']> = withStores(queue, (own) => ({
@@ -88,7 +88,7 @@ t.test('a read never gets the answer to a request from before its call', async (
   t.same([await store.get('k'), await late], [undefined, 'new'])
 })
 
-t.test('an update that always loses gives up without an effect', async (t) => {
+t.test('an update that always conflicts rejects with ERR_BUSY and has no effect', async (t) => {
   await using queue = await openQueue('memory:')
   const store = withStores(queue, () => ({ change: async () => ({ isDone: false, found: undefined }) })).store('s')
   await t.rejects(
@@ -98,7 +98,7 @@ t.test('an update that always loses gives up without an effect', async (t) => {
   t.equal(await store.get('k'), undefined)
 })
 
-t.test('a burst reaches the engine in parts, and fails at once in an outage', async (t) => {
+t.test('limits the number and size of in-flight writes, and fails queued ones in an outage', async (t) => {
   await using queue = await openQueue('memory:')
   let [open, most, calls] = [0, 0, 0]
   const store = withStores(queue, (own) => ({

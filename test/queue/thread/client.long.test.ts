@@ -14,7 +14,7 @@ import { missing, nats } from '../fixtures/servers.js'
 
 t.setTimeout(fileMs)
 
-t.test('a program from the command line can open a queue', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('a script passed with --eval can open a queue', { skip: missing('nats-server') ?? false }, async (t) => {
   const [server, folder] = await Promise.all([nats(), presentPackage(t)])
   t.teardown(() => server.remove())
   const entry = pathToFileURL(join(folder, 'dist/lib/work/index.js'))
@@ -22,7 +22,7 @@ t.test('a program from the command line can open a queue', { skip: missing('nats
   await t.resolves(promisify(execFile)(process.execPath, ['--input-type=module', '--eval', code]))
 })
 
-t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl }, async (t) => {
+t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? noOpenssl }, async (t) => {
   const [server, folder] = await Promise.all([postgres(), presentPackage(t)])
   t.teardown(() => server.remove())
   const loaded = `import('${pathToFileURL(join(folder, 'dist/lib/work/index.js')).href}')`
@@ -30,7 +30,7 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
   const run = async (cwd: string, args: string[], NODE_OPTIONS?: string): Promise<string> =>
     (await promisify(execFile)(process.execPath, args, { cwd, env: { ...childEnv(), NODE_OPTIONS } })).stdout.trim()
 
-  await t.test('starts no further thread for a preloaded file that opens a queue', async (t) => {
+  await t.test('does not spawn threads recursively if a preloaded file opens a queue', async (t) => {
     const cwd = t.testdir({
       // The `threadId` check keeps a runaway chain of threads finite.
       'glue.cjs': `if (require('node:worker_threads').threadId < 4) {
@@ -57,7 +57,7 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
     }
   })
 
-  await t.test('names --import if such a file waits for its queue there', async (t) => {
+  await t.test('fails with a hint about --import if a preloaded file awaits openQueue()', async (t) => {
     const cwd = t.testdir({
       'glue.mjs': `import { threadId } from 'node:worker_threads'
         if (threadId < 4) await ${opened()}.catch(({ message }) => console.log(message))`,
@@ -66,7 +66,7 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
     t.match(await run(cwd, args), /^the queue's thread exited; .*--import file runs again/)
   })
 
-  await t.test('connects with the order of DNS results and the address families of the program', async (t) => {
+  await t.test("inherits the program's DNS result order and address family settings", async (t) => {
     const cwd = t.testdir({
       'spy.cjs': `const [dns, fs, net] = ['dns', 'fs', 'net'].map(require), { connect } = net.Socket.prototype
         net.Socket.prototype.connect = function (...args) {
@@ -84,7 +84,7 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
   })
 
   const skip = !('setDefaultCACertificates' in tls) && 'this Node.js cannot change its default authorities'
-  await t.test('trusts the default authorities of the program', { skip }, async (t) => {
+  await t.test("trusts the program's default CA certificates", { skip }, async (t) => {
     const cwd = t.testdir({
       // This script puts a TLS proxy in front of the server.
       'app.mjs': `import { once } from 'node:events'

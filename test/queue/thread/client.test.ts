@@ -91,7 +91,7 @@ const delivery = (id: number): Delivery => ({
   isPossibleRedelivery: false,
 })
 
-t.test('a job that arrives after its consumer has stopped is requeued, without counting as an attempt', async (t) => {
+t.test('requeues a job that arrives after its consumer has stopped, without using an attempt', async (t) => {
   const { thread, engine } = FakeThread.engine()
   const received: number[] = []
   const consuming = engine.consume('s', 5, ({ id }) => received.push(id))
@@ -109,7 +109,7 @@ t.test('a job that arrives after its consumer has stopped is requeued, without c
   t.strictSame(received, [1, 2])
 })
 
-t.test('a job is requeued if it arrives for a consumer that could not be started', async (t) => {
+t.test('requeues a job that arrives for a consumer that failed to start', async (t) => {
   const { thread, engine } = FakeThread.engine()
   const consuming = engine.consume('s', 5, () => t.fail('there is no consumer'))
   const request = await thread.one('consume')
@@ -120,7 +120,7 @@ t.test('a job is requeued if it arrives for a consumer that could not be started
   thread.failed(await thread.one('requeue'), 'ERR_QUEUE')
 })
 
-t.test('a watch reports outcomes until it ends, and none if it could not be started', async (t) => {
+t.test('a watch reports outcomes until it is stopped, and none if it failed to start', async (t) => {
   const { thread, engine } = FakeThread.engine()
   const seen: (Uint8Array | undefined)[] = []
   const watching = engine.watch('x', (outcome) => seen.push(outcome))
@@ -154,7 +154,7 @@ t.test('the thread keeps the process alive only while requests are pending', asy
   t.strictSame(await Promise.all([first, second]), [Uint8Array.of(1), true])
 })
 
-t.test('requests are rejected when the thread fails, and until it is replaced', async (t) => {
+t.test('rejects pending and new requests from when the thread fails until it is replaced', async (t) => {
   const { thread, engine } = FakeThread.engine()
   const pending = engine.depths()
   thread.emit('error', new Error('out of memory'))
@@ -164,7 +164,7 @@ t.test('requests are rejected when the thread fails, and until it is replaced', 
   await engine.close()
 })
 
-t.test('a new thread continues the consumers and watches of a failed one', async (t) => {
+t.test('a replacement thread restores the consumers and watches of the failed one', async (t) => {
   const { engine, first, next } = await FakeThread.replaced(t)
   const [received, seen]: [Delivery[], unknown[]] = [[], []]
   const all = [
@@ -215,7 +215,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   await finishing
 })
 
-t.test('a new thread tries to start a consumer until it succeeds, or the consumer stops', async (t) => {
+t.test('a replacement thread retries starting a consumer until it succeeds or is stopped', async (t) => {
   const { engine, first, next } = await FakeThread.replaced(t)
   const consuming = engine.consume('s', 5, () => undefined)
   first.done(await first.one('consume'))
@@ -255,7 +255,7 @@ t.test('a closed queue rejects all requests, and its thread is not replaced', as
   t.equal(started, 1)
 })
 
-t.test('the engine has the capabilities and optional methods that the thread lists', async (t) => {
+t.test('the engine exposes only the capabilities and optional methods that the thread lists', async (t) => {
   const { thread, engine } = FakeThread.engine()
   t.strictSame([Object.keys(engine.values ?? {}), engine.locks], [['get'], undefined])
   const reading = engine.values?.get('group', 'key')
@@ -264,7 +264,7 @@ t.test('the engine has the capabilities and optional methods that the thread lis
   t.strictSame([request.args, await reading], [['group', 'key'], 7])
 })
 
-t.test('a closing thread keeps the process alive until its exit, also after a late answer', async (t) => {
+t.test('a closing thread keeps the process alive until it exits, even after a late response', async (t) => {
   const { thread, engine } = FakeThread.engine()
   thread.terminate = async () => {
     thread.ref()

@@ -3,7 +3,7 @@ import { MessageChannel } from 'node:worker_threads'
 import t from 'tap'
 import { copyBufferViews, MessageBatcher } from '../../../lib/queue/thread/messages.js'
 
-t.test('items of one turn of the event loop arrive as one message, in order', async (t) => {
+t.test('items sent in one event loop iteration arrive in order as a single message', async (t) => {
   const { port1, port2 } = new MessageChannel()
   t.teardown(() => port1.close())
   const mailbox = new MessageBatcher<number>(port1)
@@ -17,7 +17,7 @@ t.test('items of one turn of the event loop arrive as one message, in order', as
   t.strictSame(await received(), [4])
 })
 
-t.test('bytes are sent without the rest of a large buffer', (t) => {
+t.test('a small view is sent without its large backing buffer', (t) => {
   const large = new Uint8Array(1_000_000).fill(7)
   const part = copyBufferViews(large.subarray(10, 13))
   t.strictSame([...part], [7, 7, 7])

@@ -46,7 +46,7 @@ function judge(changes: Partial<typeof known>) {
   return { broken: [...broken], used: [...allowances.used] }
 }
 
-t.test('a listener may hear an event without a change from a replaced owner whose port refuses', async (t) => {
+t.test('allows an event with no state change from a replaced owner that refuses connections', async (t) => {
   t.strictSame(judge({}), { broken: [], used: ['gap:refuse'] })
   t.strictSame(judge({ later: ['missed', 3] }), { broken: [], used: [] }, 'only a run that needs it is counted')
 })
@@ -61,7 +61,7 @@ const faults: Record<string, Partial<typeof known>> = {
 }
 
 for (const [fault, changes] of Object.entries(faults)) {
-  t.test(`the model finds the gap if ${fault}`, async (t) => {
+  t.test(`the model flags the gap if ${fault}`, async (t) => {
     t.strictSame(judge(changes).broken, ['gap'])
   })
 }

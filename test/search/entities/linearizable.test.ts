@@ -17,7 +17,7 @@ function hasOrder(rest: readonly Operation[], value = 0, now = 0): boolean {
   })
 }
 
-t.test('the checker agrees with a search of all orders', async (t) => {
+t.test('the linearizability checker agrees with a brute-force search', async (t) => {
   const [value, time] = [fc.nat(2), fc.nat(8)]
   const drawn = fc.record({ from: time, ms: time, found: value, left: value, isUncertain: fc.boolean() })
   const verdicts = { true: 0, false: 0 }
@@ -36,7 +36,7 @@ t.test('the checker agrees with a search of all orders', async (t) => {
   t.ok(verdicts.true > 50 && verdicts.false > 50, JSON.stringify(verdicts))
 })
 
-t.test('a stale read is named with the value that it missed', async (t) => {
+t.test('reports a stale read along with the value that it should have seen', async (t) => {
   const write = { id: 1, from: 0, to: 10, found: 0, left: 1 }
   const read = { id: 2, from: 11, to: 12, found: 0, left: 0 }
   t.strictSame(findDeadEnd([write, read]), { value: 1, operation: read })

@@ -44,7 +44,7 @@ function stuckFor(ms: number, facts: readonly Fact[], isExact = true): SearchMod
 
 for (const [name, command] of Object.entries(commands)) {
   for (const way of ['send', 'receive'] as const) {
-    t.test(`copies have six times the 2 s that the link needs, and 15 s: ${name}, ${way}`, async (t) => {
+    t.test(`a 2 s transfer must finish within six times that, plus 15 s: ${name}, ${way}`, async (t) => {
       const facts = await factsOf(command, way)
       const [early, late] = [stuckFor(26_999, facts), stuckFor(27_001, facts)]
       t.strictSame([early.findings, early.isCatchingUp], [[], true])
@@ -53,14 +53,14 @@ for (const [name, command] of Object.entries(commands)) {
   }
 }
 
-t.test('an event that is reported as missed is no longer awaited', async (t) => {
+t.test('an event that is reported as missed is no longer expected to arrive', async (t) => {
   const facts = (await factsOf(commands.events)).flatMap((fact): Fact[] =>
     fact.is === 'said' ? [fact, { at: fact.at, by: 2, is: 'missed', peer: '10.0.0.0:9000', count: 1 }] : [fact],
   )
   t.strictSame(stuckFor(60_000, facts).findings, [])
 })
 
-t.test('the rule is excused by a peer without pulls, with real processes, and while a fault lasts', async (t) => {
+t.test('the rule is waived for a peer without pulls, for real processes, and during a fault', async (t) => {
   const facts = await factsOf(commands.keys)
   const released = facts.map((fact) => (fact.is === 'launched' && fact.by === 2 ? { ...fact, lacksPulls: true } : fact))
   const parted = await factsOf(commands.keys, 'receive', { op: 'partition', machines: [0] })
@@ -69,7 +69,7 @@ t.test('the rule is excused by a peer without pulls, with real processes, and wh
   }
 })
 
-t.test('a narrow link excuses a false death only if a peer lacks pulls', async (t) => {
+t.test('a low-bandwidth link justifies a false death only if a peer does not support pulls', async (t) => {
   const facts = await factsOf(commands.keys)
   const broken = (lacksPulls: boolean): string[] => {
     const planted = facts.flatMap((fact): Fact[] => {
@@ -82,7 +82,7 @@ t.test('a narrow link excuses a false death only if a peer lacks pulls', async (
   t.strictSame([broken(false), broken(true)], [['falseDeath'], []])
 })
 
-t.test('a paced writer uses its keys in turn, until the step catchUp ends it', async (t) => {
+t.test('a paced writer cycles through its keys until the catchUp step stops it', async (t) => {
   const paced = { ...commands.keys, size: 20, count: 1_000, pace: { everyMs: 100, keys: 2 } }
   const facts = await factsOf(paced, 'send', { op: 'wait', ms: 450 })
   t.strictSame(

@@ -56,12 +56,12 @@ t.test('a peer must not give up on a seed whose rejection expired well before it
   t.match(findingsIf({ isComplete: false, at: joined!.at + 5_000 }, joined, facts), gaveUp)
 })
 
-t.test('no time of a join relative to the end of a rejection raises a false alarm', async (t) => {
+t.test('a join raises no false alarm, however close it is to the expiry of a rejection', async (t) => {
   for (let ms = 21_000; ms <= 25_000; ms += 250)
     t.strictSame((await joinAfterRejection(ms, [1], wait(10_000))).findings, [], `${ms} ms`)
 })
 
-t.test("a peer may give up on its seed's rejected seed", async (t) => {
+t.test("a peer may give up if its seed's own seed was rejected", async (t) => {
   const { facts, findings } = await joinAfterRejection(15_000, [1], start(3, [2]), wait(10_000))
   t.match(
     facts.find(({ is, by }) => is === 'joined' && by === 4),
@@ -70,12 +70,12 @@ t.test("a peer may give up on its seed's rejected seed", async (t) => {
   t.strictSame(findings, [])
 })
 
-t.test('a peer must not give up because of a rejected peer that its seeds do not lead to', async (t) => {
+t.test('a peer must not give up because of a rejected peer that is unreachable through its seeds', async (t) => {
   const { facts, joined } = await joinAfterRejection(20_000, [], wait(3_000))
   t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
 })
 
-t.test('small link buffers extend the time for a join only by the data that it must copy', async (t) => {
+t.test('small link buffers extend the join deadline only for data that must be copied', async (t) => {
   const narrow: World = { ...plainWorld(['keys']), latencyMs: [20, 60], thresholds: { highWaterMarkBytes: 2_048 } }
   const set = (size: number): Step => ({
     op: 'run',

@@ -277,18 +277,18 @@ function broken(facts: readonly Fact[]): Rule[] {
   return model.findings.map(({ rule }) => rule)
 }
 
-t.test('the model accepts a run without a fault', async (t) => {
+t.test('the model accepts a correct run', async (t) => {
   t.strictSame(broken(right), [])
 })
 
-t.test('each rule finds the faults that are planted in the facts of that run', async (t) => {
+t.test('each rule detects the bugs planted in the facts of a correct run', async (t) => {
   t.strictSame(Object.keys(planted), Object.keys(rules))
   for (const [rule, plants] of Object.entries(planted)) {
     plants.forEach((plant, i) => t.ok(broken(plant(right)).includes(rule as Rule), `${rule} ${i + 1}`))
   }
 })
 
-t.test('a writer ID may move once its holder has given it up, but not because the holder has died', async (t) => {
+t.test('a writer ID may move after its holder releases it, but not just because the holder died', async (t) => {
   t.strictSame(broken(handOff(3, true)(right)), [])
   const { id } = first(right, 'id:used')
   const { at } = right.at(-1) as Fact
@@ -299,7 +299,7 @@ t.test('a writer ID may move once its holder has given it up, but not because th
   t.strictSame(broken([...right, ...afterDeath]), ['oneHolder'])
 })
 
-t.test('a rule that is excused in releases still applies to the other peers', async (t) => {
+t.test('a rule that is waived for older releases still applies to current peers', async (t) => {
   const isBlamed = (released: number): boolean => {
     const model = new SearchModel({ ...world, excusedInReleases: ['joinedHotKeys'] }, true)
     for (const fact of views('joined', 5, noKeysOf(0))(right)) {
@@ -310,7 +310,7 @@ t.test('a rule that is excused in releases still applies to the other peers', as
   t.strictSame([isBlamed(1), isBlamed(5)], [true, false])
 })
 
-t.test('a second fault excuses the rules for a fault that lasts', async (t) => {
+t.test('the rules for a persistent fault are waived if a second fault occurs', async (t) => {
   const stalled = whileDeaf({ is: 'stalled', ms: 1_000 })
   for (const rule of ['deafPeer', 'healthyMembers', 'healthyWrites'] as const) {
     for (const plant of planted[rule].slice(0, 1)) t.strictSame(broken(stalled(plant(right))), [], rule)

@@ -8,7 +8,7 @@ import { readPlan } from '../plan-file.js'
 import { Tally } from '../tally.js'
 import { loweredPersistenceThresholds } from '../thresholds.js'
 
-t.test('fixed seeds check every rule, cross every threshold, and find nothing', async (t) => {
+t.test('fixed seeds exercise every rule and threshold, and find no violations', async (t) => {
   const total = new Tally()
   for (const seed of [2, 4, 10, 27, 38, 45, 49, 58]) {
     const { findings, tally } = await run(generatePlan(seed))
@@ -31,7 +31,7 @@ t.test('a plan replays identically from JSON, and restores the thresholds', asyn
   t.strictSame(thresholds, before)
 })
 
-t.test('a value that expires during a stop still hides the one it replaced if the clock is set back', async (t) => {
+t.test('a value that expires during shutdown still hides its predecessor if the clock goes back', async (t) => {
   const plan = await readPlan<Plan>(new URL('../fixtures/expiry-during-stop.json', import.meta.url))
   t.strictSame((await run(plan)).findings, [])
 })

@@ -33,7 +33,7 @@ class Pair {
   }
 }
 
-t.test('a peer that is always a little behind passes', async (t) => {
+t.test('a peer that always lags slightly behind passes', async (t) => {
   const pair = new Pair()
   t.strictSame(
     pair.waits(agreementTimeoutMs * 3, () => (pair.known.observer = pair.known.owner++)),
@@ -41,7 +41,7 @@ t.test('a peer that is always a little behind passes', async (t) => {
   )
 })
 
-t.test('catches a peer that learns nothing while the other one goes on', async (t) => {
+t.test('detects a peer that makes no progress while the other keeps writing', async (t) => {
   const pair = new Pair()
   t.strictSame(
     pair.waits(agreementTimeoutMs + 2_000, () => pair.known.owner++),
@@ -49,7 +49,7 @@ t.test('catches a peer that learns nothing while the other one goes on', async (
   )
 })
 
-t.test('time counts only while the peers can reach each other', async (t) => {
+t.test('the time limit runs only while the peers can reach each other', async (t) => {
   const pair = new Pair()
   pair.isCut = true
   pair.known.owner = 2
@@ -59,7 +59,7 @@ t.test('time counts only while the peers can reach each other', async (t) => {
   t.strictSame(pair.waits(2_000), ['numbers agree'])
 })
 
-t.test('what a peer knew before its restart is not expected of others', async (t) => {
+t.test('other peers do not need to learn what a peer knew before it restarted', async (t) => {
   const pair = new Pair()
   pair.known.owner = 2
   pair.waits(agreementTimeoutMs)

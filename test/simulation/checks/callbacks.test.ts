@@ -2,14 +2,14 @@ import t from 'tap'
 import { CallbacksCheck } from '../../../simulation/checks/callbacks.js'
 import { CheckHarness, value } from '../fixtures/harness.js'
 
-t.test('values that match their notices pass', async (t) => {
+t.test('reads that match their change notifications pass', async (t) => {
   const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer1', 'k', '2')
   c.hears(c.set('k', '1'), c.set('k', '2'), c.deleted('gone'))
   t.strictSame(c.found, [], 'the second change replaced the first')
 })
 
-t.test('a different, a missing and a deleted value are violations', async (t) => {
+t.test('reading a different, missing or deleted value after a notification is a violation', async (t) => {
   const invariant = 'callbacks agree with what can be read'
   const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer1', 'k', 'other')
@@ -30,7 +30,7 @@ t.test('a value that the owner has already replaced passes', async (t) => {
   t.strictSame(c.found, [])
 })
 
-t.test('a value may be read after its expiry only if the owner has set it again', async (t) => {
+t.test('an expired value may be readable only if the owner has set it again', async (t) => {
   const isViolated = (...deadlinesMs: number[]): boolean => {
     const c = new CheckHarness((context) => new CallbacksCheck(context))
     c.meets()
@@ -46,14 +46,14 @@ t.test('a value may be read after its expiry only if the owner has set it again'
   t.ok(isViolated(5_000, Infinity), 'no lifetime has ended')
 })
 
-t.test('a peer may set its own expired key again before the notice', async (t) => {
+t.test('a peer may set its own expired key again before the expiry notification', async (t) => {
   const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer0', 'k', 'new')
   c.hears({ kind: 'expired', peer: 'peer0', key: 'k', value: new Uint8Array(0), deadline: 0 })
   t.strictSame(c.found, [])
 })
 
-t.test('a deleted key may have the value of any later incarnation, but not of an earlier one', async (t) => {
+t.test('after a deletion, a key may be readable only with a value from a later incarnation', async (t) => {
   const isViolated = (text: string): boolean => {
     const c = new CheckHarness((context) => new CallbacksCheck(context))
     for (const incarnation of [1, 2, 3, 4]) {

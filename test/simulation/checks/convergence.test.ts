@@ -17,7 +17,7 @@ t.test('converged peers have no differences', async (t) => {
   t.ok(isInSync(a, b))
 })
 
-t.test('each difference is described', async (t) => {
+t.test('describes each kind of difference between peers', async (t) => {
   const faults: [(a: FakePeer) => void, string][] = [
     [(a) => (a.others = []), 'peer0 does not consider peer1 alive'],
     [(a) => (a.others = ['peer1', 'peer9']), 'peer0 considers peer9 alive'],

@@ -31,7 +31,7 @@ function harness(): Harness {
   }
 }
 
-t.test('shares that rise to what was added pass', async (t) => {
+t.test('shares that increase to the total added pass', async (t) => {
   const c = harness()
   c.add(2)
   c.reads({ a: 2 })
@@ -42,7 +42,7 @@ t.test('shares that rise to what was added pass', async (t) => {
   t.strictSame(c.found, [])
 })
 
-t.test('catches shares that fall, vanish, exceed what was added or never were', async (t) => {
+t.test('detects shares that decrease, disappear, exceed the total added or were never created', async (t) => {
   for (const [shares, invariant] of [
     [{ a: 1 }, 'a counter never falls'],
     [{}, 'a counter never falls'],

@@ -16,7 +16,7 @@ function crash(c: CheckHarness<DetectionCheck>): void {
   c.checker.onEnd(c.owner, 'crashed')
 }
 
-t.test('a crash that is detected in time passes, and its time is measured', async (t) => {
+t.test('a crash that is detected in time passes, and its detection time is recorded', async (t) => {
   const c = harness()
   crash(c)
   c.nowMs = 1_500
@@ -28,7 +28,7 @@ t.test('a crash that is detected in time passes, and its time is measured', asyn
   t.equal(c.check.falseVerdicts, 0)
 })
 
-t.test('a crash that is detected late is one violation', async (t) => {
+t.test('a crash that is not detected in time is reported once', async (t) => {
   const c = harness()
   crash(c)
   c.nowMs = 5_001
@@ -37,7 +37,7 @@ t.test('a crash that is detected late is one violation', async (t) => {
   t.strictSame(c.found, ['crashes are detected'])
 })
 
-t.test('a running peer counts as falsely dead once until it is alive again', async (t) => {
+t.test('declaring a running peer dead again after it recovers is a second false death', async (t) => {
   const c = harness()
   c.hears(failed)
   t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 1])
@@ -45,7 +45,7 @@ t.test('a running peer counts as falsely dead once until it is alive again', asy
   t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [2, 2])
 })
 
-t.test('a peer that two observers declare dead is one false death', async (t) => {
+t.test('a running peer that two observers declare dead is counted as one false death', async (t) => {
   const c = harness()
   const second = new FakePeer(2)
   c.checker.onNotices(second, [{ kind: 'peer:new', peer: 'peer1', incarnation: 1, metadata: new Uint8Array(0) }])
@@ -65,7 +65,7 @@ t.test('an observer that knows only an earlier incarnation need not detect the c
   t.strictSame(c.found, [])
 })
 
-t.test('stalls of the observer do not count as detection time', async (t) => {
+t.test("detection time excludes the observer's own stalls", async (t) => {
   let stalledMs = 100
   const c = new CheckHarness((context) => new DetectionCheck(context, 5_000, () => stalledMs))
   c.meets()

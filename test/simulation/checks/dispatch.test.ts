@@ -20,7 +20,7 @@ function harness() {
   return { check, found, time, made }
 }
 
-t.test('calls with one correct outcome pass, also repeated idempotent ones', async (t) => {
+t.test('calls with exactly one correct outcome pass, including retried idempotent calls', async (t) => {
   const { check, found, time, made } = harness()
   made(1)
   check.recordExecution(1, 'b')
@@ -58,7 +58,7 @@ t.test('a second outcome is a violation, even if only the gauges show it', async
   t.strictSame(found, ['one outcome', 'one outcome'])
 })
 
-t.test('a call that runs twice is a violation, and an idempotent one that runs too often', async (t) => {
+t.test('running a call twice, or an idempotent call too many times, is a violation', async (t) => {
   const { check, found, made } = harness()
   made(1)
   check.recordExecution(1, 'b')
@@ -68,7 +68,7 @@ t.test('a call that runs twice is a violation, and an idempotent one that runs t
   t.strictSame(found, ['begun once unless idempotent', 'begun once unless idempotent'])
 })
 
-t.test('the result of another call, or of no call, is a violation', async (t) => {
+t.test('a result from another call, or from a call that never ran, is a violation', async (t) => {
   const { check, found, made } = harness()
   made(1)
   made(2)
@@ -79,7 +79,7 @@ t.test('the result of another call, or of no call, is a violation', async (t) =>
   t.strictSame(found, ['results are true', 'results are true', 'nothing made up'])
 })
 
-t.test('an error that wrongly denies the execution of a call is a violation', async (t) => {
+t.test('reporting maybeExecuted: false for a call that ran is a violation', async (t) => {
   const { check, found, made } = harness()
   made(1)
   check.recordExecution(1, 'b')
@@ -100,7 +100,7 @@ t.test('a late outcome and a missing outcome are violations', async (t) => {
   t.strictSame(found, ['settled by its deadline', 'settled by its deadline'])
 })
 
-t.test('exceeded limits are violations, and calls that are left at the end', async (t) => {
+t.test('exceeding a limit, or leaving calls in flight at the end, is a violation', async (t) => {
   const { check, found } = harness()
   check.checkDispatcher('a', { ...gauges, inflight: 11 })
   check.checkDispatcher('a', { ...gauges, heldBytes: -1 })

@@ -12,7 +12,7 @@ function harness(...said: readonly string[]): CheckHarness {
   return made
 }
 
-t.test('events in order pass, also with gaps that are reported', async (t) => {
+t.test('in-order events pass, even with gaps that are reported as missed', async (t) => {
   const c = harness('1', '2', '3', '4')
   c.said('e', '5', 1_000)
   c.said('e', '6')
@@ -24,13 +24,13 @@ t.test('events in order pass, also with gaps that are reported', async (t) => {
   t.strictSame(c.found, [])
 })
 
-t.test('a repeated event is a violation', async (t) => {
+t.test('a duplicate event is a violation', async (t) => {
   const c = harness('1', '2')
   c.hears(c.event('e', '1'), c.event('e', '2'), c.event('e', '1'))
   t.strictSame(c.found, ['events once and in order'])
 })
 
-t.test('events in the wrong order are a violation', async (t) => {
+t.test('out-of-order events are a violation', async (t) => {
   const c = harness('1', '2')
   c.hears({ kind: 'missed', peer: 'peer1', count: 1 }, c.event('e', '2'), c.event('e', '1'))
   t.strictSame(c.found, ['events once and in order'])
@@ -49,34 +49,31 @@ t.test('a gap that is not reported is a violation', async (t) => {
   t.strictSame(c.found, ['missed events are reported'])
 })
 
-t.test(
-  'an expired event must be counted too, except by an earlier release or after its sender has ended',
-  async (t) => {
-    const found = (change: (c: CheckHarness) => void): string[] => {
-      const c = harness()
-      c.said('e', '1', 1_000)
-      c.said('e', '2')
-      c.nowMs = 2_000
-      change(c)
-      c.hears(c.event('e', '2'))
-      return c.found
-    }
-    t.strictSame(
-      found(() => {}),
-      ['missed events are reported'],
-    )
-    t.strictSame(
-      found((c) => Object.assign(c.observer, { isPastRelease: true })),
-      [],
-    )
-    t.strictSame(
-      found((c) => c.checker.onEnd(c.owner, 'crashed')),
-      [],
-    )
-  },
-)
+t.test('an expired event must be reported as missed, except by an old release or if its sender died', async (t) => {
+  const found = (change: (c: CheckHarness) => void): string[] => {
+    const c = harness()
+    c.said('e', '1', 1_000)
+    c.said('e', '2')
+    c.nowMs = 2_000
+    change(c)
+    c.hears(c.event('e', '2'))
+    return c.found
+  }
+  t.strictSame(
+    found(() => {}),
+    ['missed events are reported'],
+  )
+  t.strictSame(
+    found((c) => Object.assign(c.observer, { isPastRelease: true })),
+    [],
+  )
+  t.strictSame(
+    found((c) => c.checker.onEnd(c.owner, 'crashed')),
+    [],
+  )
+})
 
-t.test('events from before a restarted observer has joined may be skipped', async (t) => {
+t.test('a restarted observer may skip events published before it rejoined', async (t) => {
   const c = harness('1')
   c.observer.epoch++
   c.checker.onStart(c.observer, 11)
@@ -90,14 +87,14 @@ t.test('events from before a restarted observer has joined may be skipped', asyn
   t.strictSame(c.found, [])
 })
 
-t.test('equal events with a reported gap pass', async (t) => {
+t.test('identical events with a reported gap pass', async (t) => {
   const c = harness('1', '1', '1', '2')
   c.hears({ kind: 'missed', peer: 'peer1', count: 2 }, c.event('e', '1'))
   c.hears(c.event('e', '2'))
   t.strictSame(c.found, [])
 })
 
-t.test('forgetting a sender excuses no gap', async (t) => {
+t.test('a gap must be reported even if the sender was forgotten in between', async (t) => {
   const c = harness('1', '2', '3', '4')
   c.hears(c.event('e', '1'), { kind: 'peer:forgotten', peer: 'peer1' })
   c.meets()
@@ -108,7 +105,7 @@ t.test('forgetting a sender excuses no gap', async (t) => {
   t.strictSame(c.found, ['missed events are reported'])
 })
 
-t.test('a burst that exceeded maxEventBytes before a peer started is no violation', async (t) => {
+t.test('missing a burst that exceeded maxEventBytes before the peer started is not a violation', async (t) => {
   const sim = new Simulation({ peers: 1, options: { maxEventBytes: 100_000 } })
   await sim.run(2_000)
   for (let i = 0; i < 200; i++) sim.peers[0]!.say('e', `${i}`.padEnd(1_000))

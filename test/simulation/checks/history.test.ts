@@ -8,7 +8,7 @@ function harness(): CheckHarness {
   return made
 }
 
-t.test('changes in order pass, also if some are skipped', async (t) => {
+t.test('in-order changes pass, even if some are skipped', async (t) => {
   const c = harness()
   for (const text of ['1', '2', '3']) c.wrote('k', text)
   c.wrote('k')
@@ -26,7 +26,7 @@ t.test('a value that was never set is a violation', async (t) => {
   t.strictSame(c.found, ['nothing made up', 'nothing made up'])
 })
 
-t.test('a repeated value and an older value are violations', async (t) => {
+t.test('a duplicate or outdated value is a violation', async (t) => {
   const twice = harness()
   twice.wrote('k', '1')
   twice.hears(twice.set('k', '1'))
@@ -40,7 +40,7 @@ t.test('a repeated value and an older value are violations', async (t) => {
   t.strictSame(late.found, ['callbacks in version order'])
 })
 
-t.test('a version that falls between two notices is a violation', async (t) => {
+t.test('a version that decreases between two notifications is a violation', async (t) => {
   const c = harness()
   c.wrote('a', '1')
   c.wrote('b', '2')
@@ -51,7 +51,7 @@ t.test('a version that falls between two notices is a violation', async (t) => {
   t.strictSame(c.found, ['callbacks in version order'])
 })
 
-t.test('a deleted key that returns is a violation', async (t) => {
+t.test('a deleted key that reappears is a violation', async (t) => {
   const c = harness()
   c.wrote('k', '1')
   c.wrote('k')
@@ -61,7 +61,7 @@ t.test('a deleted key that returns is a violation', async (t) => {
   t.strictSame(c.found, ['deleted stays deleted'])
 })
 
-t.test('a removal without a cause is a violation, an expiry is not', async (t) => {
+t.test('a key that disappears without a deletion, restart or expiry is a violation', async (t) => {
   const made = harness()
   made.wrote('k', '1')
   made.hears(made.set('k', '1'), made.deleted('k'))
@@ -97,7 +97,7 @@ t.test('a deleted key that can still be read is a violation', async (t) => {
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
-t.test('an expired key that can be read long after is a violation', async (t) => {
+t.test('a key that is still readable long after its expiry is a violation', async (t) => {
   const c = harness()
   c.wrote('k', '1', 1_000)
   c.hears(c.set('k', '1'))
@@ -112,7 +112,7 @@ t.test('an expired key that can be read long after is a violation', async (t) =>
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
-t.test('a value that was written several times may be read for the longest of its lifetimes', async (t) => {
+t.test('a value that was written several times may stay readable until its latest expiry', async (t) => {
   const isViolated = (writes: readonly (readonly [string, number])[]): boolean => {
     const c = harness()
     for (const [text, deadlineMs] of writes) c.wrote('k', text, deadlineMs)
@@ -161,7 +161,7 @@ t.test('a value that was written several times may be read for the longest of it
   )
 })
 
-t.test('a write does not prolong a copy that arrived before it', async (t) => {
+t.test('a later write does not extend the TTL of a copy that was received earlier', async (t) => {
   const c = harness()
   c.wrote('k', '1', 1_000)
   c.hears(c.set('k', '1'))
@@ -174,7 +174,7 @@ t.test('a write does not prolong a copy that arrived before it', async (t) => {
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
-t.test('a value must expire if the observer has heard that it got a lifetime', async (t) => {
+t.test('a value must expire once the observer has received a write that gave it a TTL', async (t) => {
   const c = harness()
   c.wrote('k', '1')
   c.wrote('k', '1', 1_000)
@@ -186,7 +186,7 @@ t.test('a value must expire if the observer has heard that it got a lifetime', a
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
-t.test('two writes of one value may be reported in one batch', async (t) => {
+t.test('two writes of the same value may be reported in one batch', async (t) => {
   const c = harness()
   c.wrote('k', '1', 1_000)
   c.wrote('k', '1')
@@ -195,7 +195,7 @@ t.test('two writes of one value may be reported in one batch', async (t) => {
   t.strictSame(c.found, [])
 })
 
-t.test('only a replay lets a lifetime count from the arrival of the key', async (t) => {
+t.test("a TTL may start from the key's arrival only if the message was replayed", async (t) => {
   const isViolated = (replayedAtMs: number, readAtMs: number): boolean => {
     const c = harness()
     c.nowMs = 1_000
@@ -214,7 +214,7 @@ t.test('only a replay lets a lifetime count from the arrival of the key', async 
   t.ok(isViolated(500, 50_500), 'a replay before the write explains nothing')
 })
 
-t.test('an unknown incarnation and the return of an old one are violations', async (t) => {
+t.test('an unknown incarnation, or an old one that reappears, is a violation', async (t) => {
   const c = harness()
   c.meets(7)
   c.wrote('k', '1')
@@ -224,7 +224,7 @@ t.test('an unknown incarnation and the return of an old one are violations', asy
   t.strictSame(c.found, ['nothing made up', 'old incarnations stay away'])
 })
 
-t.test('a value of an earlier incarnation is a violation', async (t) => {
+t.test('a value from an earlier incarnation is a violation', async (t) => {
   const c = harness()
   c.wrote('k', 'old')
   c.checker.onEnd(c.owner, 'crashed')
@@ -237,7 +237,7 @@ t.test('a value of an earlier incarnation is a violation', async (t) => {
   t.strictSame(c.found, ['nothing made up'])
 })
 
-t.test('a peer that believes may have values that other peers set, but no others', async (t) => {
+t.test('a peer that uses believe() may adopt values from other peers, but not invent them', async (t) => {
   const c = harness()
   const record = c.checker.truth.current('peer1')
   if (record !== undefined) record.canAdopt = true

@@ -3,7 +3,7 @@ import { checkLeftovers } from '../../../simulation/checks/leftovers.js'
 import { VirtualTransport } from '../../../simulation/world/transport.js'
 import { World } from '../../../simulation/world/world.js'
 
-t.test('a remaining timer, transport or connection is a violation', async (t) => {
+t.test('a leaked timer, transport or connection is a violation', async (t) => {
   const world = new World({ seed: 1 })
   const machine = world.addMachine()
   const clock = machine.boot()

@@ -2,7 +2,7 @@ import t from 'tap'
 import { TrafficLimitsCheck } from '../../../simulation/checks/limits.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
-t.test('a datagram above the size limit is a violation, a frame is not', async (t) => {
+t.test('the datagram size limit applies to datagrams but not to frames', async (t) => {
   const c = new CheckHarness((context) => new TrafficLimitsCheck(context))
   c.checker.onSend(0, 'datagram', 'liveness', 1_400)
   c.checker.onSend(0, 'stream', 'news', 100_000)
@@ -11,7 +11,7 @@ t.test('a datagram above the size limit is a violation, a frame is not', async (
   t.strictSame(c.found, ['datagrams fit'])
 })
 
-t.test('traffic above its budget is one violation per window', async (t) => {
+t.test('traffic over budget is reported once per time window', async (t) => {
   const c = new CheckHarness((context) => new TrafficLimitsCheck(context, { bytesPerSecond: { liveness: 1_000 } }))
   for (c.nowMs = 0; c.nowMs < 10_000; c.nowMs += 100) c.checker.onSend(0, 'datagram', 'liveness', 100)
   t.strictSame(c.found, [])

@@ -12,13 +12,13 @@ function harness(): CheckHarness {
   return made
 }
 
-t.test('a peer may fail and return', async (t) => {
+t.test('a peer may fail and recover', async (t) => {
   const c = harness()
   c.hears(failed, start)
   t.strictSame(c.found, [])
 })
 
-t.test('a peer may fail, return and fail again in one batch', async (t) => {
+t.test('a peer may fail, recover and fail again in one batch of notifications', async (t) => {
   const c = harness()
   c.observer.sees(c.owner.name, { state: 'dead', beat: 9 })
   c.hears(failed, start, failed)
@@ -61,7 +61,7 @@ t.test('a leave message that was never sent is a violation', async (t) => {
   t.strictSame(c.found, ['nothing made up'])
 })
 
-t.test('a crashed peer that returns long after its last message is a violation', async (t) => {
+t.test('a crashed peer that appears alive long after its last message is a violation', async (t) => {
   const c = harness()
   c.checker.onEnd(c.owner, 'crashed')
   c.hears(failed)
@@ -74,7 +74,7 @@ t.test('a crashed peer that returns long after its last message is a violation',
   t.strictSame(c.found, ['the dead stay dead'])
 })
 
-t.test('a replayed message can make a crashed peer look alive, but not long after', async (t) => {
+t.test('a replayed message may make a crashed peer appear alive, but only soon after the replay', async (t) => {
   const c = harness()
   c.checker.onEnd(c.owner, 'crashed')
   c.hears(failed)

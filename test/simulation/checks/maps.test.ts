@@ -34,7 +34,7 @@ function harness(): Harness {
   }
 }
 
-t.test('readings that follow the writes pass', async (t) => {
+t.test('reads that are consistent with the writes pass', async (t) => {
   const c = harness()
   c.write()
   c.reads({ id: 1, stamp: 1 })
@@ -46,7 +46,7 @@ t.test('readings that follow the writes pass', async (t) => {
   t.strictSame(c.found, [])
 })
 
-t.test('catches values that return, vanish or never were', async (t) => {
+t.test('detects values that reappear, disappear or were never written', async (t) => {
   const returned = harness()
   returned.write()
   returned.write({ id: 2, stamp: 2, isDeletion: true })
@@ -64,14 +64,14 @@ t.test('catches values that return, vanish or never were', async (t) => {
   t.strictSame(invented.found, ['nothing made up'])
 })
 
-t.test('catches a write that loses to one that its writer knew', async (t) => {
+t.test('detects a write that loses to an earlier write that its writer had seen', async (t) => {
   const c = harness()
   c.write({ stamp: 5 })
   c.write({ id: 2, stamp: 4 })
   t.strictSame(c.found, ['a later write wins'])
 })
 
-t.test('catches a value that outlives its lifetime', async (t) => {
+t.test('detects a value that is readable after its expiry', async (t) => {
   const c = harness()
   c.write({ deadlineMs: -60_001 })
   t.strictSame(c.found, ['expired values stay away'])
@@ -98,7 +98,7 @@ t.test('allows and counts the loss of a value to an expired one with the same st
   t.strictSame(c.found, ['deleted and replaced values stay away'], 'the value must not return')
 })
 
-t.test('catches the loss of a value to an earlier stamp, or to a value that has not expired', async (t) => {
+t.test('detects the loss of a value to an earlier timestamp, or to a value that has not expired', async (t) => {
   for (const [rival, invariant] of [
     [{ stamp: 4 }, 'a later write wins'],
     [{ stamp: 4, isDeletion: true }, 'a later write wins'],

@@ -17,7 +17,7 @@ t.test('memory that is not released is a violation', async (t) => {
   t.strictSame(found, ['memory comes back'])
 })
 
-t.test('the check does not count buffers that have just become garbage', async (t) => {
+t.test('ignores buffers that have just become garbage', async (t) => {
   const found: string[] = []
   const memory = new MemoryLeakCheck((invariant) => void found.push(invariant))
   memory.measureBaseline()
@@ -27,7 +27,7 @@ t.test('the check does not count buffers that have just become garbage', async (
   t.strictSame(found, [])
 })
 
-t.test('the check counts memory in use, but not garbage', async (t) => {
+t.test('counts retained memory, but not garbage', async (t) => {
   const found: string[] = []
   const memory = new MemoryLeakCheck((invariant) => void found.push(invariant))
   memory.measureBaseline()

@@ -8,7 +8,7 @@ function harness(): CheckHarness {
   return made
 }
 
-t.test('rising versions pass, also after a reset and in a new incarnation', async (t) => {
+t.test('increasing versions pass, including after a reset and in a new incarnation', async (t) => {
   const c = harness()
   for (const [incarnation, gcVersion, maxVersion] of [
     [1, 0, 1],
@@ -23,7 +23,7 @@ t.test('rising versions pass, also after a reset and in a new incarnation', asyn
   t.strictSame(c.found, [])
 })
 
-t.test('a version that falls is a violation', async (t) => {
+t.test('a decreasing version is a violation', async (t) => {
   for (const fallen of [{ maxVersion: 4 }, { gcVersion: 2 }, { incarnation: 1 }]) {
     const c = harness()
     c.observer.sees('peer1', { incarnation: 2, gcVersion: 3, maxVersion: 5 })
@@ -34,7 +34,7 @@ t.test('a version that falls is a violation', async (t) => {
   }
 })
 
-t.test('versions may start again after the peer was forgotten or the observer restarted', async (t) => {
+t.test('versions may reset after the peer is forgotten or the observer restarts', async (t) => {
   const c = harness()
   c.observer.sees('peer1', { maxVersion: 5 })
   c.hears(c.set('k', 'v'))
@@ -62,7 +62,7 @@ t.test('a missing key below the known version is a violation', async (t) => {
   t.ok(c.found.includes('no gaps'))
 })
 
-t.test('a version beyond that of the owner is a violation', async (t) => {
+t.test("a version higher than the owner's is a violation", async (t) => {
   const c = harness()
   c.owner.sees('peer1', { maxVersion: 3 })
   c.observer.sees('peer1', { maxVersion: 4 })
@@ -71,7 +71,7 @@ t.test('a version beyond that of the owner is a violation', async (t) => {
   t.ok(c.found.includes('no gaps'))
 })
 
-t.test('a version that falls between two notices is a violation at the next step', async (t) => {
+t.test('a version that decreases without a notification is detected at the next step', async (t) => {
   const c = harness()
   c.observer.sees('peer1', { maxVersion: 3 })
   c.sweeps()

@@ -53,7 +53,7 @@ t.test('a peer that restarts with an earlier clock replaces its old incarnation'
   t.strictSame(world.checker.violations, [])
 })
 
-t.test('a new peer catches up with an owner that deletes keys all the time', async (t) => {
+t.test('a joining peer catches up with an owner that constantly deletes keys', async (t) => {
   const world = new World({ seed: 1, checks: standardChecks, conditions: { latencyMs: [50, 60] } })
   const config = { ...defaultConfig, tombstoneGraceMs: 5_000 }
   const [owner, newcomer] = [[], [peerNameForIndex(0)]].map((seeds) => new BarePeer(world, seeds, config)) as [
@@ -80,13 +80,13 @@ t.test('a new peer catches up with an owner that deletes keys all the time', asy
   t.strictSame(world.checker.violations, [])
 })
 
-t.test('the trace depends on the seed alone', async (t) => {
+t.test('the trace depends only on the seed', async (t) => {
   const trace = (seed: number): string => String(cluster(5, seed).world.trace)
   t.equal(trace(1), trace(1))
   t.not(trace(1), trace(2))
 })
 
-t.test('an exception on input is a violation and ends the peer', async (t) => {
+t.test('an exception while handling a message is a violation, and stops the peer', async (t) => {
   const { world, peers } = cluster(2)
   const [a] = peers as [BarePeer]
   a.gossip.receive = () => {
@@ -97,7 +97,7 @@ t.test('an exception on input is a violation and ends the peer', async (t) => {
   t.match(world.checker.violations, [{ invariant: 'nothing throws', peers: [a.name], found: /planted/ }])
 })
 
-t.test('a timer that is left after leaving is a violation', async (t) => {
+t.test('a timer that is still pending after leaving is a violation', async (t) => {
   const { world, peers } = cluster(2)
   const [a, b] = peers as [BarePeer, BarePeer]
   a.leave()

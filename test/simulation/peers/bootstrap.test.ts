@@ -5,7 +5,7 @@ import { peerNameForIndex } from '../../../simulation/world/machine.js'
 import { World } from '../../../simulation/world/world.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 
-t.test('peers that receive the message form a working cluster', async (t) => {
+t.test('peers that receive the bootstrap message form a working cluster', async (t) => {
   const world = new World({ seed: 1 })
   const peers = Array.from({ length: 30 }, () => new BarePeer(world, []))
   for (const peer of peers) peer.start()
@@ -32,6 +32,6 @@ t.test('peers that receive the message form a working cluster', async (t) => {
   for (const peer of peers) t.strictSame([...(peer.read(peerNameForIndex(3), 'key')?.value ?? [])], [7])
 })
 
-t.test('an empty cluster is refused', async (t) => {
+t.test('rejects an empty list of peers', async (t) => {
   t.throws(() => encodeBootstrapMessage([], defaultConfig), RangeError)
 })

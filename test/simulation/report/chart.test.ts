@@ -56,7 +56,7 @@ t.test('a logarithmic chart shows both the first millisecond and the tail', asyn
   t.match(picture, 'x="348.0" y="166" text-anchor="middle">100 ms<')
 })
 
-t.test('a logarithmic axis has round labels around any range of times', async (t) => {
+t.test('a logarithmic axis has round labels for any time range', async (t) => {
   const labels = (firstMs: number, lastMs: number): string[] | undefined => {
     const points = [firstMs, lastMs].map((ms) => [ms, 1] as const)
     return plot(points, 'logarithmic')

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { formatFaultTable, type FaultResults } from '../../../simulation/report/fault-table.js'
 
-t.test('has an aligned row for each fault, and words for what never happened', async (t) => {
+t.test('prints an aligned row per fault, with "no" or "never" for missing times', async (t) => {
   const deaf: FaultResults = {
     fault: 'deaf',
     droppedMs: 3_412.5,

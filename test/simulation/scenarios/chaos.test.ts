@@ -2,7 +2,7 @@ import { chaos } from '../../../simulation/scenarios/chaos.js'
 import { defaultSettings } from '../fixtures/settings.js'
 import { long } from '../../fixtures/long.js'
 
-long('the run depends on the seed alone', async (t) => {
+long('a run depends only on its seed', async (t) => {
   const run = async (seed: number): Promise<string> => {
     const { trace } = await chaos.run({ ...defaultSettings, seed, steps: 40 }, () => {})
     return trace

@@ -4,7 +4,7 @@ import { fileMs } from '../../fixtures/limits.js'
 
 t.setTimeout(fileMs)
 
-t.test('suspicions do not multiply in a large cluster that loses a fifth of its packets', async (t) => {
+t.test('suspicions stay rare in a 1,000-peer cluster with 20% packet loss', async (t) => {
   const peers = 1_000
   const maxSuspicions = 60
   const cluster = new Cluster({ peers, seed: 1, conditions: { loss: 0.2, latencyMs: [0.5, 1.5] } })

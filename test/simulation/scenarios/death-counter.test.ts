@@ -17,7 +17,7 @@ async function isolate(sim: Simulation, index: number): Promise<void> {
   await sim.run(10_000)
 }
 
-t.test('counts each return of the sick peer as a flap, and keeps the time of its first drop', async (t) => {
+t.test('counts each recovery of the faulty peer as a flap, and records when it was first dropped', async (t) => {
   const { sim, drops } = await counted()
   await isolate(sim, 0)
   await isolate(sim, 0)
@@ -27,7 +27,7 @@ t.test('counts each return of the sick peer as a flap, and keeps the time of its
   t.strictSame(drops.healthyPeerStats(), { falseDeaths: 0, falseDeathsAtSick: 6 })
 })
 
-t.test('counts the deaths of a healthy peer apart for the sick observer', async (t) => {
+t.test('counts deaths reported by the faulty peer separately from those reported by healthy peers', async (t) => {
   const { sim, drops } = await counted()
   sim.crash(1)
   await sim.run(10_000)

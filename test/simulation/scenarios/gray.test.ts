@@ -3,7 +3,7 @@ import { gray } from '../../../simulation/scenarios/gray.js'
 import { long } from '../../fixtures/long.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
-t.test('runs each fault in turn, and reports what the healthy peers saw', async (t) => {
+t.test('injects each fault in turn, and reports what the healthy peers observed', async (t) => {
   const lines: string[] = []
   const outcome = await gray.run({ ...defaultSettings, peers: 4, seconds: 6 }, (line) => lines.push(line))
   const { faults = [] } = outcome
@@ -24,7 +24,7 @@ t.test('runs each fault in turn, and reports what the healthy peers saw', async 
   t.ok(lines.includes('fault 5 of 6, hole: 3 of 6 s'), 'it reports its progress')
 })
 
-long('the seed determines the run', async (t) => {
+long('a run depends only on its seed', async (t) => {
   const run = async (seed: number) => gray.run({ ...defaultSettings, seed, peers: 2, seconds: 1 }, () => {})
   const first = await run(1)
   t.strictSame(await run(1), first)

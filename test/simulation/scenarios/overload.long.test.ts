@@ -1,7 +1,7 @@
 import t from 'tap'
 import { overload } from '../../../simulation/scenarios/overload.js'
 
-t.test('without loss, the bytes moved for each new byte agree with the bytes that the peers sent', async (t) => {
+t.test('without packet loss, the reported traffic per new byte matches the bytes actually sent', async (t) => {
   const [peers, seconds, valueBytes] = [3, 2, 1_000]
   const { figures } = overload.run({ seed: 1, peers, seconds, loss: 0 }, () => {})
   const sentBytes =
@@ -11,7 +11,7 @@ t.test('without loss, the bytes moved for each new byte agree with the bytes tha
   t.ok(Math.abs(moved / expected - 1) < 0.05, `${moved} beside ${expected}`)
 })
 
-t.test('the links limit the updates that reach the other peers', async (t) => {
+t.test('link bandwidth limits the rate at which updates reach other peers', async (t) => {
   // Each peer writes 100 values of 1 kB per second for 29 readers, but its link has capacity for only 69.
   const { figures, isConverged } = overload.run({ seed: 1, peers: 30, seconds: 0.2, loss: 0 }, () => {})
   const spread = Number(figures.spreadPerPeerPerSecond)

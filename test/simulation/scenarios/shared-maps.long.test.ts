@@ -27,20 +27,20 @@ function plant<T, K extends keyof T>(t: Test, prototype: T, name: K, faulty: T[K
   t.teardown(() => void (prototype[name] = sound))
 }
 
-t.test('maps, counters and presence lists keep their promises under random faults', async (t) => {
+t.test('maps, counters and presence lists keep their guarantees under random faults', async (t) => {
   for (const seed of [5, 16, 44, 85, 199]) {
     const { isConverged, violations } = await run(seed)
     t.strictSame([isConverged, violations], [true, []], `seed ${seed}`)
   }
 })
 
-t.test('a run that meets the known fault of equal timestamps counts it, and passes', async (t) => {
+t.test('a run that hits the known issue with equal timestamps counts it, and passes', async (t) => {
   const { isConverged, violations, figures } = await run(1099)
   t.strictSame([isConverged, violations], [true, []])
   t.ok(Number(figures.equalStampLosses) > 0)
 })
 
-t.test('a write that ignores the one it replaces is found', async (t) => {
+t.test('detects a planted bug in which a write ignores the timestamp of the value it replaces', async (t) => {
   const { write } = HybridLogicalClock.prototype
   plant(t, HybridLogicalClock.prototype, 'write', function (this: HybridLogicalClock, bytes: Uint8Array) {
     write.call(this, bytes)
@@ -48,12 +48,12 @@ t.test('a write that ignores the one it replaces is found', async (t) => {
   t.ok(await isViolated('a later write wins'))
 })
 
-t.test('entries and shares that no peer repairs are found', async (t) => {
+t.test('detects a planted bug in which map entries and counter shares are never repaired', async (t) => {
   plant(t, TableRepairReceiver.prototype, 'enqueue', () => undefined)
   for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
 })
 
-t.test('presence lists that miss the end of an entry are found', async (t) => {
+t.test('detects a planted bug in which presence lists ignore deletions', async (t) => {
   const { notices } = PresenceTracker.prototype
   plant(t, PresenceTracker.prototype, 'notices', function (this: PresenceTracker, batch: readonly Notice[]) {
     notices.call(

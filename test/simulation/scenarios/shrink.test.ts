@@ -20,7 +20,7 @@ const scenario: Scenario = {
   },
 }
 
-t.test('shrink omits irrelevant kinds of step, and finds the fewest steps that fail', async (t) => {
+t.test('shrink disables irrelevant step kinds, and finds the fewest steps that still fail', async (t) => {
   const least = await shrink(scenario, asked, () => {})
   t.equal(least.steps, 40)
   t.notOk(least.without.includes('pause'))
@@ -38,7 +38,7 @@ t.test('a run succeeds if it violates no invariant and converges', async (t) => 
   t.notOk(hasPassed({ ...well, isConverged: false }))
 })
 
-t.test('the command contains all settings', async (t) => {
+t.test('the replay command includes all settings', async (t) => {
   const settings: Settings = { ...asked, peers: 4, loss: 0.5, latencyMs: [1, 2], times: 7, seconds: 9, pausing: 0.1 }
   t.equal(
     formatReplayCommand({ ...scenario, name: 'crash', options: ['crashes', 'seconds'] }, settings, 'simulate'),

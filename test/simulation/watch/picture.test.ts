@@ -7,7 +7,7 @@ import { madeUpFilm, recorded } from '../fixtures/films.js'
 
 const read = (path: string): string => readFileSync(join(top, path), 'utf8')
 
-t.test('the picture of README.md shows the current protocol; `npm run picture` writes it anew', async (t) => {
+t.test('the animation in README.md is up to date (regenerate it with npm run picture)', async (t) => {
   const { scripts } = JSON.parse(read('package.json')) as { scripts: { picture: string } }
   const [, run = '', peers, loss, file = ''] =
     /simulate (converge --peers (\d+) --loss ([\d.]+) --watch) --svg (\S+)$/.exec(scripts.picture) ?? []
@@ -21,7 +21,7 @@ t.test('the picture of README.md shows the current protocol; `npm run picture` w
   for (const label of ['lost', 'heartbeat', 'request', 'delta']) t.ok(stored.includes(`>${label}</text>`), label)
 })
 
-t.test('without animations a picture is the last frame, with all captions', async (t) => {
+t.test('with animations disabled, the SVG shows the last frame and all captions', async (t) => {
   const drawn = renderFilmSVG(madeUpFilm(5))
   const still = drawn.replaceAll(/<g opacity="0".*?<\/g>|<\w+ [^>]* opacity="0"[^>]*\/>/g, '')
   t.strictSame(still.match(/(?<=<use href=")#s\d/g), Array(5).fill('#s1'))

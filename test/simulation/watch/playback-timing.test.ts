@@ -2,7 +2,7 @@ import t from 'tap'
 import { PlaybackTiming, playbackMs } from '../../../simulation/watch/playback-timing.js'
 import { madeUpFilm } from '../fixtures/films.js'
 
-t.test('a busy millisecond plays longer than a quiet second', async (t) => {
+t.test('a busy millisecond gets more playback time than a quiet second', async (t) => {
   const pace = new PlaybackTiming(madeUpFilm(50))
   t.ok(pace.realAt(1) > pace.realAt(1_000) - pace.realAt(1))
   t.strictSame([pace.virtualAt(0), pace.virtualAt(playbackMs)], [0, 1_000])
@@ -13,7 +13,7 @@ t.test('a busy millisecond plays longer than a quiet second', async (t) => {
   )
 })
 
-t.test('captions of the same moment each get time to be read', async (t) => {
+t.test('simultaneous captions each get time to be read', async (t) => {
   const captions = [0, 0, 0, 5].map((atMs) => ({ atMs, text: '', about: [] }))
   const pace = new PlaybackTiming(madeUpFilm(2, { captions, changes: [] }))
   t.strictSame(

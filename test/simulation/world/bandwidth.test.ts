@@ -27,7 +27,7 @@ function sendDatagram(from: TestHost, to: TestHost): void {
 const times = ({ eventsAtMs }: TestHost): number[] => eventsAtMs.map(Math.round)
 const sizes = ({ events }: TestHost): string[] => events.map((event) => event.replace(/ \S+/, ''))
 
-t.test('a limit for sending is shared equally by the connections, and spares what the machine receives', async (t) => {
+t.test('a send limit is shared equally by all connections, and does not affect receiving', async (t) => {
   const { world, network, a, b, c } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 100)
@@ -37,7 +37,7 @@ t.test('a limit for sending is shared equally by the connections, and spares wha
   t.strictSame([a, b, c].map(times), [[0], [1_100], [200]])
 })
 
-t.test('a limit for receiving is shared by all senders, and spares what the machine sends', async (t) => {
+t.test('a receive limit is shared by all senders, and does not affect sending', async (t) => {
   const { world, network, a, b, c } = connected()
   network.throttle(2, { receiveBytesPerSecond: rate })
   sendSegments(a, c, 100)
@@ -47,7 +47,7 @@ t.test('a limit for receiving is shared by all senders, and spares what the mach
   t.strictSame([a, c].map(times), [[0], [200, 1_100]])
 })
 
-t.test('the narrower of two machines sets the pace', async (t) => {
+t.test("the lower of the two machines' limits determines the throughput", async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   network.throttle(1, { receiveBytesPerSecond: rate / 2 })
@@ -57,7 +57,7 @@ t.test('the narrower of two machines sets the pace', async (t) => {
 })
 
 for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as const).entries()) {
-  t.test(`datagrams overtake a transfer and delay it, and are lost beyond a queue of 50 ms: ${name}`, async (t) => {
+  t.test(`datagrams overtake and delay a transfer, and are dropped beyond a 50 ms queue: ${name}`, async (t) => {
     const { world, network, a, b } = connected()
     network.throttle(index, { [name]: rate })
     sendSegments(a, b, 100)
@@ -70,7 +70,7 @@ for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as 
   })
 }
 
-t.test('a small frame overtakes a large one, except for the two chunks that are written', async (t) => {
+t.test('a small frame overtakes a large one, except for the two chunks already written', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 1_000)
@@ -81,7 +81,7 @@ t.test('a small frame overtakes a large one, except for the two chunks that are 
   t.strictSame(times(b), [950, 10_010])
 })
 
-t.test('on a narrow link the kernel takes one chunk, and the sender learns when the rest has drained', async (t) => {
+t.test('on a throttled link, the kernel buffers one chunk, and drained fires as the backlog clears', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 200)
@@ -90,7 +90,7 @@ t.test('on a narrow link the kernel takes one chunk, and the sender learns when 
   t.strictSame([sizes(a), times(a), times(b)], [['drained'], [1_410], [2_000]])
 })
 
-t.test('heal releases the frames that wait, in their order', async (t) => {
+t.test('heal() releases queued frames in order', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   network.throttle(1, { receiveBytesPerSecond: rate })
@@ -103,7 +103,7 @@ t.test('heal releases the frames that wait, in their order', async (t) => {
   t.strictSame(times(b), [95, 95], 'also the segment that was queued')
 })
 
-t.test('a limit stays if it is left out, and Infinity lifts it', async (t) => {
+t.test('an omitted limit stays unchanged, and Infinity removes a limit', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: rate })
   network.throttle(0, { receiveBytesPerSecond: Infinity })
@@ -113,7 +113,7 @@ t.test('a limit stays if it is left out, and Infinity lifts it', async (t) => {
   t.strictSame([a, b].map(times), [[0], [100]])
 })
 
-t.test('frames keep their order and their pace across a cut', async (t) => {
+t.test('frames keep their order and their rate limit after a cut link is restored', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   for (const segments of [10, 20]) sendSegments(a, b, segments)
@@ -126,7 +126,7 @@ t.test('frames keep their order and their pace across a cut', async (t) => {
   t.equal((times(b)[2] ?? 0) - (times(b)[0] ?? 0), 500)
 })
 
-t.test('a closed connection delivers its frames before its end, and a silent crash loses them', async (t) => {
+t.test('closing a connection delivers its queued frames first, but a silent crash loses them', async (t) => {
   const { world, network, a, b, c } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 10)
@@ -139,7 +139,7 @@ t.test('a closed connection delivers its frames before its end, and a silent cra
   t.strictSame(c.events, [])
 })
 
-t.test('a broken connection frees the bandwidth, and its frames count as dropped', async (t) => {
+t.test('a broken connection frees its bandwidth, and its frames are counted as dropped', async (t) => {
   const { world, network, a, b, c } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 100)
@@ -151,7 +151,7 @@ t.test('a broken connection frees the bandwidth, and its frames count as dropped
   t.equal(a.transport.traffic.dropped, 1)
 })
 
-t.test('the receiver of a slow frame reports progress, so its peer sees no standstill', async (t) => {
+t.test('the receiver reports progress while a slow frame is arriving', async (t) => {
   const { world, network, a, b } = connected()
   const progress = () => [a.transport.progressOf(b.machine.name), b.transport.progressOf(a.machine.name)]
   network.throttle(0, { sendBytesPerSecond: rate })
@@ -169,7 +169,7 @@ t.test('an unknown option causes a warning', async (t) => {
   ])
 })
 
-t.test('invalid limits and peers are refused, and change nothing', async (t) => {
+t.test('rejects invalid limits and peer indexes without changing anything', async (t) => {
   const { world, network, a, b } = connected()
   for (const [value, shown] of [
     [0, '0'],

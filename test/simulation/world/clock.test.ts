@@ -9,7 +9,7 @@ function machine(): { world: World; machine: Machine; clock: VirtualClock } {
   return { world, machine: made, clock: made.boot() }
 }
 
-t.test('timers run once at their time unless they are cancelled', async (t) => {
+t.test('timers fire once at their scheduled time, unless they are cancelled', async (t) => {
   const { world, clock } = machine()
   const ran: string[] = []
   clock.after(10, () => void ran.push(`10 at ${clock.now()}`))
@@ -25,7 +25,7 @@ t.test('timers run once at their time unless they are cancelled', async (t) => {
   t.equal(clock.pending, 0)
 })
 
-t.test('a timer that renews itself without delay does not stop time', async (t) => {
+t.test('a timer that reschedules itself with no delay does not freeze virtual time', async (t) => {
   const { world, clock } = machine()
   let runs = 0
   const again = (): void => {
@@ -64,7 +64,7 @@ t.test('a stalled event loop runs overdue timers first, then input, then immedia
   t.strictSame(ran, ['timer at 100', 'input at 100', 'soon at 100', 'soon after it'])
 })
 
-t.test('a shorter stall does not end a longer one', async (t) => {
+t.test('a shorter stall does not cut a longer one short', async (t) => {
   const { world, machine: stalled, clock } = machine()
   const ran: number[] = []
   stalled.pause(100)
@@ -75,7 +75,7 @@ t.test('a shorter stall does not end a longer one', async (t) => {
   t.equal(stalled.stalledMs, 100)
 })
 
-t.test('a stalled process loses datagrams beyond its receive buffer', async (t) => {
+t.test('a stalled process drops datagrams that overflow its receive buffer', async (t) => {
   const { machine: stalled } = machine()
   stalled.pause(100)
   let kept = 0

@@ -47,7 +47,7 @@ async function outcomes(run: (host: Host) => Promise<string>): Promise<string[]>
   return [...new Set(results)].toSorted()
 }
 
-t.test('a crash keeps synced bytes, and keeps, cuts or zeroes the others', async (t) => {
+t.test('a crash preserves synced bytes, and may keep, truncate or zero unsynced ones', async (t) => {
   const texts = await outcomes(async (host) => {
     const file = await host.save('a', 'safe')
     await host.finish(Promise.all([file.sync(), file.append(Buffer.from('xy'))]))
@@ -58,7 +58,7 @@ t.test('a crash keeps synced bytes, and keeps, cuts or zeroes the others', async
   for (const text of ['safe', 'safex', 'safexy', 'safe0y']) t.ok(texts.includes(text), text)
 })
 
-t.test('a synchronous write survives a crash, with its name', async (t) => {
+t.test('a synchronously written file survives a crash', async (t) => {
   const texts = await outcomes(async (host) => {
     host.directory.writeSync('a', [Buffer.from('safe')])
     host.restart()
@@ -67,7 +67,7 @@ t.test('a synchronous write survives a crash, with its name', async (t) => {
   t.strictSame(texts, ['safe'])
 })
 
-t.test('a crash undoes any subset of the name changes since the last directory sync', async (t) => {
+t.test('a crash may undo any creations, renames and removals since the last directory sync', async (t) => {
   const namesAfter = (syncs: boolean): Promise<string[]> =>
     outcomes(async (host) => {
       await host.save('old', '1')
@@ -94,7 +94,7 @@ t.test('operations of a crashed process have no effect and never settle', async 
   t.equal(await host.names(), '')
 })
 
-t.test('an open file stays usable after its removal, until it is closed', async (t) => {
+t.test('an open file stays usable after it is removed, until it is closed', async (t) => {
   const host = new Host()
   const writer = await host.save('a', 'one')
   const reader = await host.finish(host.directory.open('a'))
@@ -108,7 +108,7 @@ t.test('an open file stays usable after its removal, until it is closed', async 
   await t.rejects(host.finish(writer.sync()), { code: 'EBADF' })
 })
 
-t.test('a full disk rejects creations, and appends after writing a part', async (t) => {
+t.test('a full disk rejects new files, and fails an append after a partial write', async (t) => {
   const host = new Host()
   const file = await host.save('a', '')
   host.machine.disk.isFull = true
@@ -119,14 +119,14 @@ t.test('a full disk rejects creations, and appends after writing a part', async 
   t.match(await host.read('a'), /^x{1,99}y$/)
 })
 
-t.test('machines and paths have separate files', async (t) => {
+t.test('each machine and each path has its own files', async (t) => {
   const host = new Host()
   await host.save('a', '')
   t.strictSame(await host.finish(host.world.addMachine().boot().simulated.directory('data').list()), [])
   t.strictSame(await host.finish(host.machine.boot().simulated.directory('other').list()), [])
 })
 
-t.test("the disk follows the seed without drawing from the world's random source", async (t) => {
+t.test("disk randomness depends on the seed, but does not consume the world's random numbers", async (t) => {
   const host = new Host(7)
   const id = host.directory.uniqueId()
   t.match(id, /^[0-9a-f]{16}$/)

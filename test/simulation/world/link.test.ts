@@ -31,7 +31,7 @@ t.test('two peers that dial each other at the same time share one link', async (
   t.equal(a.transport.links, 1)
 })
 
-t.test('a dead process refuses connections, and a silent host never answers', async (t) => {
+t.test('a dead process refuses connections, and a silent host never responds', async (t) => {
   const { world, hosts: three } = hosts(3)
   const [a, b, c] = three as [TestHost, TestHost, TestHost]
   b.machine.crash(false)
@@ -46,7 +46,7 @@ t.test('a dead process refuses connections, and a silent host never answers', as
   t.equal(a.transport.traffic.dropped, 3)
 })
 
-t.test('a firewall resets and refuses the connections of one side, until the network heals', async (t) => {
+t.test('a firewall resets and refuses connections in one direction, until the network heals', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   const send = (from: TestHost, to: TestHost, text: string): void => {
@@ -68,7 +68,7 @@ t.test('a firewall resets and refuses the connections of one side, until the net
   t.strictSame(frames, [`frame ${a.machine.name} before`, `frame ${a.machine.name} after`])
 })
 
-t.test('a crash breaks links at once, and kept links are dialled again', async (t) => {
+t.test('a crash breaks links immediately, and links requested with keep() are redialled', async (t) => {
   const { world, hosts: three } = hosts(3)
   const [a, b, c] = three as [TestHost, TestHost, TestHost]
   a.transport.keep([b.machine.name])
@@ -84,7 +84,7 @@ t.test('a crash breaks links at once, and kept links are dialled again', async (
   t.equal(c.events.length, 2, 'other links are not dialled again')
 })
 
-t.test('a sender on an old link detects that the peer has restarted', async (t) => {
+t.test('sending on a stale link reveals that the peer has restarted', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   a.transport.sendFrame(b.machine.name, [bytes('x')])
@@ -100,7 +100,7 @@ t.test('a sender on an old link detects that the peer has restarted', async (t) 
   t.strictSame(again.events, [`up ${a.machine.name}`, `frame ${a.machine.name} new`])
 })
 
-t.test('frames wait during a short partition, and a long one breaks the link', async (t) => {
+t.test('a short partition delays frames, and a long one breaks the link', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   a.transport.sendFrame(b.machine.name, [bytes('0')])
@@ -120,7 +120,7 @@ t.test('frames wait during a short partition, and a long one breaks the link', a
   t.equal(b.events.at(-1), `down ${a.machine.name} closed`)
 })
 
-t.test('a stalled receiver causes a backlog, and the sender learns when it has drained', async (t) => {
+t.test('a stalled receiver causes a backlog, and the sender is notified when it drains', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   a.transport.sendFrame(b.machine.name, [bytes('x')])
@@ -138,7 +138,7 @@ t.test('a stalled receiver causes a backlog, and the sender learns when it has d
   t.equal(a.transport.traffic.dropped, 8, 'frames beyond the limit are dropped')
 })
 
-t.test('frames in flight arrive after a close, and later ones are refused', async (t) => {
+t.test('frames in flight still arrive after close(), but later ones do not', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   a.transport.sendFrame(b.machine.name, [bytes('x')])
@@ -155,7 +155,7 @@ t.test('frames in flight arrive after a close, and later ones are refused', asyn
   t.equal(a.transport.links, 0)
 })
 
-t.test('drop does not report the closed link to its owner', async (t) => {
+t.test('drop() reports the closed link only to the remote side', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   a.transport.keep([b.machine.name])

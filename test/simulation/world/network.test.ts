@@ -5,7 +5,7 @@ function pair(two: readonly TestHost[]): [TestHost, TestHost] {
   return [two[0] as TestHost, two[1] as TestHost]
 }
 
-t.test('a datagram arrives once, whole, within the latency', async (t) => {
+t.test('a datagram arrives once and intact, within the configured latency', async (t) => {
   const { world, hosts: two } = hosts(2, { latencyMs: [2, 3] })
   const [a, b] = pair(two)
   a.transport.sendDatagram(b.machine.name, [bytes('hello '), bytes('there')])
@@ -16,7 +16,7 @@ t.test('a datagram arrives once, whole, within the latency', async (t) => {
   t.strictSame(a.events, [])
 })
 
-t.test('loss, duplication and reordering have the given probabilities', async (t) => {
+t.test('loss, duplication and reordering occur with the configured probabilities', async (t) => {
   const { world, hosts: two } = hosts(2, { loss: 0.3, duplication: 0.1, reordering: 0.2, latencyMs: [1, 1] })
   const [a, b] = pair(two)
   for (let i = 0; i < 10_000; i++) a.transport.sendDatagram(b.machine.name, [bytes(String(i))])
@@ -29,7 +29,7 @@ t.test('loss, duplication and reordering have the given probabilities', async (t
   t.ok(Math.abs(late / b.events.length - 0.2) < 0.02, `${late} of them late`)
 })
 
-t.test('corruption flips one bit of a copy', async (t) => {
+t.test("corruption changes the delivered datagram but not the sender's buffer", async (t) => {
   const { world, hosts: two } = hosts(2, { corruption: 1 })
   const [a, b] = pair(two)
   const sent = new Uint8Array(8)
@@ -40,7 +40,7 @@ t.test('corruption flips one bit of a copy', async (t) => {
   t.not(b.events[0], `datagram ${a.machine.name} ${'\0'.repeat(8)}`)
 })
 
-t.test('a cut blocks one direction until it is mended', async (t) => {
+t.test('cut() blocks one direction until mend() is called', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   world.network.cut(0, 1)
@@ -55,7 +55,7 @@ t.test('a cut blocks one direction until it is mended', async (t) => {
   t.strictSame(b.events, [`datagram ${a.machine.name} 3`])
 })
 
-t.test('a link can block datagrams or streams alone', async (t) => {
+t.test('a link can block only datagrams or only streams', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   world.network.link(0, 1, { datagrams: false })
@@ -70,7 +70,7 @@ t.test('a link can block datagrams or streams alone', async (t) => {
   t.strictSame(b.events.slice(2), [`datagram ${a.machine.name} datagram`])
 })
 
-t.test('a partition separates the groups, and unlisted peers form one more', async (t) => {
+t.test('a partition separates the groups, and unlisted peers form an additional group', async (t) => {
   const { world, hosts: five } = hosts(5)
   world.network.partition([0, 1], [2])
   for (const from of five) {
@@ -88,7 +88,7 @@ t.test('a partition separates the groups, and unlisted peers form one more', asy
   t.throws(() => world.network.partition([7]), { message: 'index must be an integer from 0 to 4, got 7' })
 })
 
-t.test('a clogged link holds back messages until its time is over', async (t) => {
+t.test('clog() delays messages for the given duration', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   world.network.clog(0, 1, 500)
@@ -99,7 +99,7 @@ t.test('a clogged link holds back messages until its time is over', async (t) =>
   t.equal(b.events.length, 3)
 })
 
-t.test('heal and mend release a clogged link', async (t) => {
+t.test('heal() and mend() unblock a clogged link', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   const releases = [() => world.network.heal(), () => world.network.mend(0, 1)]
@@ -112,7 +112,7 @@ t.test('heal and mend release a clogged link', async (t) => {
   }
 })
 
-t.test('a link keeps its own settings when all others change', async (t) => {
+t.test('per-link settings override later changes to the network defaults', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   world.network.link(0, 1, { latencyMs: [5, 5] })
@@ -135,7 +135,7 @@ t.test('a datagram above the size limit is dropped', async (t) => {
   t.strictSame(b.events, [`datagram ${a.machine.name} 1400 bytes`])
 })
 
-t.test('an MTU drops the datagrams that exceed it with their headers, in one direction, and no frames', async (t) => {
+t.test('an MTU drops oversized datagrams in one direction, counting headers, but not frames', async (t) => {
   const { world, hosts: two } = hosts(2, { latencyMs: [1, 1] })
   const [a, b] = pair(two)
   world.network.link(0, 1, { mtu: 1_280 })
@@ -153,7 +153,7 @@ t.test('an MTU drops the datagrams that exceed it with their headers, in one dir
   t.strictSame(b.events, [`datagram ${a.machine.name} 1400 bytes`])
 })
 
-t.test('invalid conditions and peers are refused', async (t) => {
+t.test('rejects invalid conditions and peer indexes', async (t) => {
   const { world } = hosts(2)
   t.throws(() => world.network.set({ loss: 2 }), { message: 'loss must be from 0 to 1, got 2' })
   t.throws(() => world.network.link(0, 1, { latencyMs: [3, 1] }), { message: /latencyMs must be \[min, max\]/ })

@@ -10,7 +10,7 @@ function drain(queue: EventQueue): void {
   for (let next = queue.pop(); next !== undefined; next = queue.pop()) next.run()
 }
 
-t.test('events run in the order of their times', async (t) => {
+t.test('events run in time order', async (t) => {
   const queue = new EventQueue()
   const happened: string[] = []
   for (const atUs of [5, 1, 4, 2, 3]) queue.push(atUs, named(String(atUs), happened))
@@ -20,7 +20,7 @@ t.test('events run in the order of their times', async (t) => {
   t.equal(queue.nextAtUs, Infinity, 'the queue is empty')
 })
 
-t.test('events with the same time run in the order of their addition', async (t) => {
+t.test('events with the same time run in insertion order', async (t) => {
   const queue = new EventQueue()
   const random = seededRandom(1)
   const happened: string[] = []

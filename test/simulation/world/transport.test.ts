@@ -1,7 +1,7 @@
 import t from 'tap'
 import { bytes, hosts, type TestHost } from '../fixtures/wire.js'
 
-t.test('a dial of a host name stays with one machine that accepts, and any of them can be the one', async (t) => {
+t.test('dialling a hostname picks any one machine that accepts, and keeps using it', async (t) => {
   const reached = new Set<number>()
   for (let seed = 1; seed <= 10; seed++) {
     const { world, hosts: all } = hosts(4, {}, seed)
@@ -23,7 +23,7 @@ t.test('a dial of a host name stays with one machine that accepts, and any of th
   t.strictSame(reached, new Set([2, 3]))
 })
 
-t.test('a dial of a host name fails if it leads to the own machine, or if no machine accepts', async (t) => {
+t.test('dialling a hostname fails if it resolves to the local machine, or if no machine accepts', async (t) => {
   const { world, hosts: all } = hosts(3)
   const [a, b, c] = all as [TestHost, TestHost, TestHost]
   b.machine.crash(false)
@@ -36,7 +36,7 @@ t.test('a dial of a host name fails if it leads to the own machine, or if no mac
   t.strictSame(a.events, ['down own:9000 unreachable', 'down dead:9000 refused', 'down silent:9000 unreachable'])
 })
 
-t.test('a look-up returns the hosts of a name, and fails without any', async (t) => {
+t.test("a DNS lookup returns a name's addresses, and fails for an unknown name", async (t) => {
   const { world, hosts: all } = hosts(3)
   const [a] = all as [TestHost]
   world.network.setName('peers', [0, 2])

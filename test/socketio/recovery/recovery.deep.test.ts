@@ -115,7 +115,7 @@ class Site {
 
 t.setTimeout(fileMs)
 
-t.test('200 clients get each packet once and in order through a rolling deploy of three servers', async (t) => {
+t.test('200 clients receive each packet once and in order during a rolling deploy of three servers', async (t) => {
   const site = await new Site(t).start()
   for (const old of site.all.slice()) {
     const next = await site.add()
@@ -130,7 +130,7 @@ t.test('200 clients get each packet once and in order through a rolling deploy o
   t.equal(site.clients.filter((runs) => runs.flat().length === total).length, 200, `clients with all ${total} packets`)
 })
 
-t.test('after a SIGKILL, each client has every packet or has not recovered', async (t) => {
+t.test("after a SIGKILL, each client either has every packet or is told that it didn't recover", async (t) => {
   const site = await new Site(t).start()
   const victim = any(site.live)
   site.live.delete(victim)
@@ -139,7 +139,7 @@ t.test('after a SIGKILL, each client has every packet or has not recovered', asy
   t.ok(site.recovered > 0 && site.refused > 0, `${site.recovered} recoveries, ${site.refused} refusals`)
 })
 
-t.test('after a pause of 40 s, each client has every packet or has not recovered', async (t) => {
+t.test("after a 40 s pause, each client either has every packet or is told that it didn't recover", async (t) => {
   const site = await new Site(t).start()
   const { child } = any(site.live).script
   child.kill('SIGSTOP')

@@ -5,17 +5,20 @@ import { underFault } from './fixtures/deploy.js'
 const [first = 1, count = 1] = process.argv.slice(2).map(Number)
 
 for (let seed = first; seed < first + count; seed++) {
-  t.test(`200 clients get each packet once and in order through a rolling deploy, seed ${seed}`, async (t) => {
+  t.test(`200 clients receive each packet once and in order during a rolling deploy, seed ${seed}`, async (t) => {
     const { recovered, ...rest } = await underFault('deploy', seed, 200)
     t.strictSame(rest, { flaws: [], refused: 0, incomplete: 0 })
     t.ok(recovered >= 200, `${recovered} recoveries`)
   })
 
   for (const fault of ['kill', 'pause'] as const) {
-    t.test(`after a ${fault}, each of 200 clients has every packet or has not recovered, seed ${seed}`, async (t) => {
-      const { flaws, recovered, refused } = await underFault(fault, seed, 200)
-      t.strictSame(flaws, [])
-      t.ok(recovered > 0 && refused > 0, `${recovered} recoveries, ${refused} refusals`)
-    })
+    t.test(
+      `after a ${fault}, each of 200 clients has every packet or is told it didn't recover, seed ${seed}`,
+      async (t) => {
+        const { flaws, recovered, refused } = await underFault(fault, seed, 200)
+        t.strictSame(flaws, [])
+        t.ok(recovered > 0 && refused > 0, `${recovered} recoveries, ${refused} refusals`)
+      },
+    )
   }
 }

@@ -20,7 +20,7 @@ async function setup(options: Options = {}): Promise<Setup> {
 const lasting = (ms: number): Options => ({ connectionStateRecovery: { maxDisconnectionDuration: ms } })
 const outcome = ({ recovered, got }: VirtualClient): unknown[] | false => recovered && got
 
-t.test('a session that has recovered and was then disconnected recovers nowhere', async (t) => {
+t.test("a recovered session that is then deliberately disconnected can't recover on another server", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.drop(client)
   t.ok((await cluster.connect(a, client)).recovered)
@@ -32,7 +32,7 @@ t.test('a session that has recovered and was then disconnected recovers nowhere'
   t.strictSame([client.recovered, client.got, checks], [false, [0], 1])
 })
 
-t.test('only one of the servers that ask at once gets a session', async (t) => {
+t.test('only one server gets a session that several request concurrently', async (t) => {
   const [cluster, client, ...servers] = await setup()
   await cluster.drop(client)
   servers[0].io.emit('news', 1)
@@ -45,7 +45,7 @@ t.test('only one of the servers that ask at once gets a session', async (t) => {
   t.equal(twins.filter((twin) => twin.read().recovered).length, 1)
 })
 
-t.test('disconnectSockets, socketsJoin and socketsLeave apply to a client that is away', async (t) => {
+t.test('disconnectSockets, socketsJoin and socketsLeave apply to an offline client', async (t) => {
   const [cluster, client, a, b, c] = await setup()
   await cluster.drop(client)
   b.io.in('red').socketsJoin('blue')
@@ -58,7 +58,7 @@ t.test('disconnectSockets, socketsJoin and socketsLeave apply to a client that i
   t.equal(outcome(await cluster.connect(b, client)), false)
 })
 
-t.test('a disconnection reaches a session at each moment of its move', async (t) => {
+t.test('disconnectSockets reaches a session at any point during its move to another server', async (t) => {
   const [cluster, client, a, b, c] = await setup()
   cluster.sim.network.set({ latencyMs: [1, 3] })
   for (let ms = 0; ms < 12; ms++) {
@@ -75,7 +75,7 @@ t.test('a disconnection reaches a session at each moment of its move', async (t)
   }
 })
 
-t.test('a client does not recover while the holder of its session cannot be reached', async (t) => {
+t.test("a client doesn't recover while its session's holder is unreachable", async (t) => {
   const [cluster, client, , b] = await setup()
   await cluster.drop(client)
   cluster.sim.partition([0], [1, 2])
@@ -83,7 +83,7 @@ t.test('a client does not recover while the holder of its session cannot be reac
   t.strictSame([client.isConnected, client.recovered], [true, false])
 })
 
-t.test('a replay has the packets for the rooms of their time, as they were at their emit', async (t) => {
+t.test('a replay uses the room membership and packet contents from the time of each emit', async (t) => {
   const [cluster, client, a, b] = await setup()
   a.io.to('blue').emit('news', 'before the join')
   a.io.to('red').emit('news', 'before the leave')
@@ -97,7 +97,7 @@ t.test('a replay has the packets for the rooms of their time, as they were at th
   t.strictSame(outcome(await cluster.connect(a, client)), [0, 'before the leave', { n: 1 }, { n: 2 }, 'local'])
 })
 
-t.test('a replay has what a connected client gets', async (t) => {
+t.test('a replay delivers the same data that a connected client receives', async (t) => {
   const [cluster, client, a, b] = await setup()
   const connected = await cluster.connect(a)
   await cluster.drop(client)
@@ -105,7 +105,7 @@ t.test('a replay has what a connected client gets', async (t) => {
   t.strictSame(outcome(await cluster.connect(b, client)), connected.read().got)
 })
 
-t.test('a replay has the packets of a server without recovery', async (t) => {
+t.test('a replay includes packets from a server that has recovery disabled', async (t) => {
   const [cluster, client, , b] = await setup()
   const emitter = cluster.add({ connectionStateRecovery: undefined as never })
   await cluster.sim.run(1_000)
@@ -126,7 +126,7 @@ t.test('packets that are sent while a middleware runs reach the recovered client
   t.strictSame(outcome(await cluster.connect(b, client)), [0, 1, 2, 3])
 })
 
-t.test('a client that may have buffered a part of a replay does not recover', async (t) => {
+t.test("a client that may have buffered part of a replay doesn't recover", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.drop(client)
   a.io.emit('news', 1)
@@ -136,7 +136,7 @@ t.test('a client that may have buffered a part of a replay does not recover', as
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
-t.test('a client recovers before its server has noticed the loss of the connection', async (t) => {
+t.test('a client can recover before its server has detected the disconnect', async (t) => {
   const [cluster, client, a, b] = await setup()
   client.drop({ isNoticed: false })
   a.io.to('red').emit('news', 1)
@@ -144,7 +144,7 @@ t.test('a client recovers before its server has noticed the loss of the connecti
   t.equal(a.io.sockets.sockets.size, 0)
 })
 
-t.test('a client recovers after a quiet time, and only within the duration', async (t) => {
+t.test('a client recovers after being idle, but only within maxDisconnectionDuration', async (t) => {
   const [cluster, client, a, b] = await setup({ ...lasting(1_000), pingInterval: 500, pingTimeout: 500 })
   await cluster.sim.run(11_000)
   await cluster.drop(client)
@@ -154,14 +154,14 @@ t.test('a client recovers after a quiet time, and only within the duration', asy
   t.notOk((await cluster.connect(a, client)).recovered)
 })
 
-t.test('a client recovers at a server that has not met the others yet', async (t) => {
+t.test("a client recovers on a server that hasn't discovered the others yet", async (t) => {
   const [cluster, client, a] = await setup()
   await cluster.drop(client)
   a.io.emit('news', 1)
   t.strictSame(outcome(await cluster.connect(cluster.add(), client)), [0, 1])
 })
 
-t.test('sessions pass from each server that closes or stops to the next', async (t) => {
+t.test('each server that closes or stops hands off its sessions to another', async (t) => {
   const [cluster, client, a, b, c] = await setup()
   client.socket.data = { name: 'x' }
   a.io.emit('news', 1)
@@ -176,7 +176,7 @@ t.test('sessions pass from each server that closes or stops to the next', async 
 })
 
 for (const count of [2, 4]) {
-  t.test(`a session can move through ${count} servers that never met one of its senders`, async (t) => {
+  t.test(`a session can move through ${count} servers that never knew one of its senders`, async (t) => {
     const [cluster, client, a, b, c] = await setup()
     b.io.emit('news', 1)
     for (const { io, peer } of [b, c]) await cluster.finish(io.close().then(() => peer.stop()))
@@ -198,7 +198,7 @@ for (const count of [2, 4]) {
   })
 }
 
-t.test('a server that has lost packets ends the sessions and connections that needed them', async (t) => {
+t.test('a server that missed packets drops the affected sessions and connections', async (t) => {
   const [cluster, away, a, b] = await setup()
   const staying = await cluster.connect(a)
   const other = await cluster.connect(b)
@@ -215,7 +215,7 @@ t.test('a server that has lost packets ends the sessions and connections that ne
   t.strictSame(outcome(await cluster.connect(a, other)), [0, 1], 'another holder has the packet')
 })
 
-t.test('a lost packet for a socket of its sender is no gap for other servers', async (t) => {
+t.test("missing a packet addressed to one of the sender's own sockets isn't treated as a gap", async (t) => {
   const [cluster, staying, a, b] = await setup()
   const own = await cluster.connect(b)
   b.io.emit('news', 1)
@@ -235,7 +235,7 @@ t.test('a lost packet for a socket of its sender is no gap for other servers', a
   t.equal(staying.read().got.at(-1), 3, 'a socket in the room of another still gets its packets')
 })
 
-t.test('a server that has missed a whole sender does not grant a recovery', async (t) => {
+t.test("a server that missed every packet from a sender doesn't recover the session", async (t) => {
   const [cluster, client, a] = await setup()
   await cluster.drop(client)
   cluster.sim.pause(0, 20_000)
@@ -249,7 +249,7 @@ t.test('a server that has missed a whole sender does not grant a recovery', asyn
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
-t.test('a server closes the connections that lack the last packets of a dead sender', async (t) => {
+t.test("a server closes connections that missed a dead sender's last packets", async (t) => {
   const [cluster, client, , b] = await setup()
   cluster.sim.pause(0, 40_000)
   await cluster.sim.run(38_000)
@@ -260,7 +260,7 @@ t.test('a server closes the connections that lack the last packets of a dead sen
   t.strictSame([client.isOpen, client.read().got], [false, [0]])
 })
 
-t.test('a session takes no memory after its time', async (t) => {
+t.test('an expired session is garbage collected', async (t) => {
   const [cluster, client] = await setup(lasting(100))
   const data = new WeakRef((client.socket.data = { name: 'a' }))
   await cluster.drop(client)
@@ -272,7 +272,7 @@ t.test('a session takes no memory after its time', async (t) => {
   t.ok(cluster)
 })
 
-t.test('a server without clients is no successor', async (t) => {
+t.test("doesn't hand off sessions to a server that can't accept clients", async (t) => {
   const [cluster, client, a, b] = await setup()
   const script = new Server({ connectionStateRecovery: {}, adapter: createAdapter(cluster.sim.add()) })
   await cluster.sim.run(1_000)
@@ -283,7 +283,7 @@ t.test('a server without clients is no successor', async (t) => {
   t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
 })
 
-t.test('sessions pass to a successor if the server closes right after the call of stop()', async (t) => {
+t.test('hands off sessions if io.close() is called right after peer.stop()', async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.sim.run(1_000)
   await cluster.finish(Promise.all([a.peer.stop(), a.io.close()]))
@@ -291,7 +291,7 @@ t.test('sessions pass to a successor if the server closes right after the call o
   t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
 })
 
-t.test('a server whose peer has left other servers grants no recovery', async (t) => {
+t.test("a server whose peer stopped while other servers kept running doesn't recover sessions", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.finish(a.peer.stop())
   b.io.emit('news', 1)
@@ -299,7 +299,7 @@ t.test('a server whose peer has left other servers grants no recovery', async (t
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
-t.test('the only server grants recoveries after its peer has stopped', async (t) => {
+t.test('a lone server still recovers sessions after its peer has stopped', async (t) => {
   const cluster = new VirtualCluster(1)
   const server = cluster.servers[0]!
   await cluster.sim.run(3_000)
@@ -309,7 +309,7 @@ t.test('the only server grants recoveries after its peer has stopped', async (t)
   t.ok((await cluster.connect(server, client)).recovered)
 })
 
-t.test('a new server closes a recovered connection that lacks the first packet of a cut-off sender', async (t) => {
+t.test("a new server closes a recovered connection that missed a partitioned sender's first packet", async (t) => {
   const [cluster, client, , , c] = await setup()
   await cluster.drop(client)
   cluster.sim.partition([0, 1], [2])
@@ -324,7 +324,7 @@ t.test('a new server closes a recovered connection that lacks the first packet o
   t.equal(outcome(await cluster.connect(fresh, client)), false)
 })
 
-t.test('clients that return together share the transfer of their packets', async (t) => {
+t.test('packets are transferred once for all clients that reconnect together', async (t) => {
   const [cluster, , a, b] = await setup()
   const clients: VirtualClient[] = []
   for (let i = 0; i < 30; i++) clients.push(await cluster.connect(a))
@@ -340,7 +340,7 @@ t.test('clients that return together share the transfer of their packets', async
   t.ok(received() - before < 200_000, `${received() - before} bytes`)
 })
 
-t.test('many clients that return together get their replays over several turns', async (t) => {
+t.test('spreads the replays over several event loop iterations when many clients reconnect together', async (t) => {
   const [cluster, , a] = await setup()
   cluster.sim.network.set({ latencyMs: [1, 3] })
   const clients = Array.from({ length: 120 }, () => new VirtualClient())
@@ -358,7 +358,7 @@ t.test('many clients that return together get their replays over several turns',
   t.strictSame([...counts.values()], [50, 50, 20])
 })
 
-t.test('a closed server still reaches connected and absent clients', async (t) => {
+t.test('a closed server can still emit to connected and offline clients', async (t) => {
   const [cluster, client, a, b, c] = await setup()
   const [connected, kicked] = [await cluster.connect(b), await cluster.connect(c)]
   const heard: unknown[] = []
@@ -380,7 +380,7 @@ t.test('a closed server still reaches connected and absent clients', async (t) =
   t.strictSame(outcome(await cluster.connect(c, client)), [0, 1, 2, 3])
 })
 
-t.test('packets from the time of a restart reach the clients of other servers, which stay connected', async (t) => {
+t.test("packets emitted while a peer restarts reach other servers' clients, which stay connected", async (t) => {
   const [cluster, client, , b] = await setup()
   await cluster.finish(b.peer.stop())
   b.io.emit('news', 1)
@@ -393,7 +393,7 @@ t.test('packets from the time of a restart reach the clients of other servers, w
   t.strictSame([client.read().got, client.isConnected, client.isOpen], [[0, 1, 2], true, true])
 })
 
-t.test('a session that stayed behind at a stop does not recover right after the restart', async (t) => {
+t.test("a session that wasn't handed off at shutdown doesn't recover right after the restart", async (t) => {
   for (const isAway of [false, true]) {
     const [cluster, client, a, b] = await setup()
     await cluster.finish(a.peer.stop())
@@ -407,7 +407,7 @@ t.test('a session that stayed behind at a stop does not recover right after the 
   }
 })
 
-t.test('a client recovers at a server whose peer has just started again and has not met the others', async (t) => {
+t.test("a client recovers on a server whose peer just restarted and hasn't reached the others yet", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.drop(client)
   await cluster.finish(b.peer.stop())
@@ -422,7 +422,7 @@ t.test('a client recovers at a server whose peer has just started again and has 
   t.strictSame(outcome(client.read()), [0, 1])
 })
 
-t.test('the only server hands its sessions to a server whose peer has just joined', async (t) => {
+t.test('a lone server hands off its sessions to a server whose peer has just joined', async (t) => {
   const cluster = new VirtualCluster(1)
   await cluster.sim.run(3_000)
   const old = cluster.servers[0]!

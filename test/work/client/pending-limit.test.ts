@@ -21,7 +21,7 @@ function manualClock() {
   return { timers, soon, clock: clock as unknown as Clock }
 }
 
-t.test('queued calls start in order once there is room, in a later turn', async (t) => {
+t.test('starts queued calls asynchronously and in order when capacity becomes available', async (t) => {
   const { clock, soon } = manualClock()
   const queue = new PendingLimit(clock, 2)
   const started: string[] = []
@@ -49,7 +49,7 @@ t.test('queued calls start in order once there is room, in a later turn', async 
   t.equal(queue.waiting, 0)
 })
 
-t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
+t.test('a timeout of more than 24 days does not overflow the system timer or fire early', async (t) => {
   const { clock, timers } = manualClock()
   const queue = new PendingLimit(clock, 1)
   queue.pending = 1

@@ -18,13 +18,13 @@ const newHistory = (idempotent = false): AttemptHistory => ({
 })
 const refused = (why: RejectionReason): AttemptFailure => ({ kind: 'refused', why, retryAfterMs: 1 })
 
-t.test('a call refused as busy is retried twice, within the budget', async (t) => {
+t.test('retries a call twice on other workers when it is rejected as busy', async (t) => {
   const history = newHistory()
   const steps = [1, 2, 3].map(() => decideNextStep(refused(RejectionReason.busy), history, new RetryBudget()))
   t.strictSame(steps, ['elsewhere', 'elsewhere', 'settle'])
 })
 
-t.test('a call that was not begun is retried elsewhere, idempotent or not, up to a limit', async (t) => {
+t.test('retries a call that never started a limited number of times, even if it is not idempotent', async (t) => {
   for (const failure of [
     refused(RejectionReason.draining),
     refused(RejectionReason.unknown),
@@ -37,7 +37,7 @@ t.test('a call that was not begun is retried elsewhere, idempotent or not, up to
   }
 })
 
-t.test('a lost call is retried if it is idempotent and has no output, up to three attempts', async (t) => {
+t.test('makes up to three attempts at a lost call, but only if it is idempotent and has no output', async (t) => {
   const budget = new RetryBudget()
   const lost = { kind: 'lost' } as const
   t.equal(decideNextStep(lost, newHistory(), budget), 'settle')
@@ -49,7 +49,7 @@ t.test('a lost call is retried if it is idempotent and has no output, up to thre
   t.equal(decideNextStep(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
 })
 
-t.test('a refusal that another worker would repeat is final', async (t) => {
+t.test('does not retry a call that every worker would reject', async (t) => {
   for (const why of [
     RejectionReason.denied,
     RejectionReason.keyReused,
@@ -61,7 +61,7 @@ t.test('a refusal that another worker would repeat is final', async (t) => {
   }
 })
 
-t.test('the budget allows retries for a fifth of the calls, and none while most workers are busy', async (t) => {
+t.test('the retry budget allows retries for 20% of calls, and none while most workers are busy', async (t) => {
   const budget = new RetryBudget()
   for (let i = 0; i < 100; i++) budget.trySpend()
   t.notOk(budget.trySpend(), 'spent')
@@ -79,7 +79,7 @@ t.test('the budget allows retries for a fifth of the calls, and none while most 
   t.ok(budget.trySpend())
 })
 
-t.test('the pause is random from 0 to 50 ms, doubled with each further loss', async (t) => {
+t.test('the retry delay is random between 0 and 50 ms, and its range doubles after another loss', async (t) => {
   const random = seededRandom(1)
   for (const [losses, mostMs] of [
     [1, 50],

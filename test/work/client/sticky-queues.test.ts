@@ -35,7 +35,7 @@ async function workshop(options: ServeOptions = {}, takesMs = 20, seed = 1) {
   return { crew, apply, owner, order, workers, withdraw: withdraws[owner - 2]! }
 }
 
-t.test('errors and timeouts move no key', async (t) => {
+t.test('handler errors and timeouts do not move a key to another worker', async (t) => {
   const { crew, apply, order } = await workshop()
   const owners = () => crew.value(Promise.all(upTo(30).map((n) => apply(n, { select: { key: `room ${n}` } }))))
   const charges = () => crew.value(Promise.all(upTo(30).map((n) => apply(100 + n, { key: `invoice ${n}` }))))
@@ -50,7 +50,7 @@ t.test('errors and timeouts move no key', async (t) => {
   t.equal(order().filter((n) => n >= 100).length, 30, 'each idempotency key ran once')
 })
 
-t.test('the calls of a key wait in order for a full worker', async (t) => {
+t.test('calls with the same routing key wait in order when their worker is at capacity', async (t) => {
   for (const queue of [0, 4]) {
     const { crew, apply, owner, order, workers } = await workshop({ concurrency: 1, queue })
     const calls = upTo(20).map((n) => crew.watch(apply(n)))
@@ -64,14 +64,14 @@ t.test('the calls of a key wait in order for a full worker', async (t) => {
   }
 })
 
-t.test('calls with idempotency keys wait for their full workers', async (t) => {
+t.test('calls with idempotency keys wait when their worker is at capacity, and run once', async (t) => {
   const { crew, apply, order } = await workshop({ concurrency: 1, queue: 1 })
   const charges = () => crew.value(Promise.all(upTo(20).map((n) => apply(n, { key: `invoice ${n}` }))))
   t.strictSame(await charges(), await charges())
   t.equal(order().length, 20)
 })
 
-seeded('callers that compete for a full worker each keep their order', 5, async (t, seed) => {
+seeded("preserves each caller's call order when two callers compete for a busy worker", 5, async (t, seed) => {
   const { crew, apply, owner, order, workers } = await workshop({ concurrency: 2, queue: seed - 1 }, 3, seed)
   const calls = []
   for (let n = 0; n < 200; n++) {
@@ -91,7 +91,7 @@ seeded('callers that compete for a full worker each keep their order', 5, async 
   t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were refused`)
 })
 
-t.test('a refused call fails with ERR_BUSY if the worker has admitted a later one', async (t) => {
+t.test('a rejected call fails with ERR_BUSY if the worker accepted a later call with the same key', async (t) => {
   const crew = await Crew.of(3, { latencyMs: [10, 10] })
   const begun: string[] = []
   for (const worker of [1, 2]) {
@@ -115,20 +115,20 @@ t.test('a refused call fails with ERR_BUSY if the worker has admitted a later on
   t.strictSame(begun, ['first', 'own', 'own', 'later'])
 })
 
-t.test('a call does not overtake one of its key with a large input', async (t) => {
+t.test('a small call does not overtake an earlier large call with the same routing key', async (t) => {
   const { crew, apply, order } = await workshop()
   const sizes = [3_000_000, 0, 100_000, 0]
   await crew.value(Promise.all(sizes.map((size, n) => apply(n, byKey, 0, new Uint8Array(size)))))
   t.strictSame(order(), upTo(4))
 })
 
-t.test('the calls of a key run side by side while the worker has free slots', async (t) => {
+t.test('calls with the same routing key run concurrently while the worker has free slots', async (t) => {
   const { crew, apply } = await workshop()
   const { tookMs } = await crew.settles(Promise.all(upTo(50).map((n) => apply(n))))
   t.ok(tookMs < 25, `${tookMs} ms`)
 })
 
-t.test('a waiting call ends at its deadline, by its signal and by a stop, and is not executed', async (t) => {
+t.test('a waiting call fails without running on timeout, abort or shutdown', async (t) => {
   const { crew, apply, order } = await workshop({ concurrency: 1, queue: 0 }, 5_000)
   const controller = new AbortController()
   const [, late, aborted, stopped] = [{}, { timeout: 700 }, { signal: controller.signal }, {}].map((more, n) =>
@@ -143,13 +143,13 @@ t.test('a waiting call ends at its deadline, by its signal and by a stop, and is
   t.strictSame([order(), crew.work(0).stats.pending], [[0], 0])
 })
 
-t.test('a call with a key fails at once if its full worker is the only choice', async (t) => {
+t.test('a call with a routing key fails with ERR_BUSY if its explicit target is at capacity', async (t) => {
   const { crew, apply, owner } = await workshop({ concurrency: 1, queue: 0 })
   const [, second] = upTo(2).map((n) => crew.watch(apply(n, { ...byKey, target: crew.name(owner) })))
   t.equal((await crew.error(second!)).code, 'ERR_BUSY')
 })
 
-t.test('waiting calls move in order when their worker withdraws or crashes', async (t) => {
+t.test('waiting calls fail over in order when their worker withdraws the service or crashes', async (t) => {
   for (const how of ['withdraws', 'crashes']) {
     const { crew, apply, owner, order, workers, withdraw } = await workshop({ concurrency: 1, queue: 0 })
     const calls = upTo(10).map((n) => apply(n, { ...byKey, idempotent: true }))
@@ -161,7 +161,7 @@ t.test('waiting calls move in order when their worker withdraws or crashes', asy
   }
 })
 
-t.test('an idempotent call that a live worker has lost is repeated at that worker', async (t) => {
+t.test('retries an interrupted idempotent call on the same worker if that worker is still available', async (t) => {
   const crew = await Crew.of(3)
   const serve = (worker: number) => crew.work(worker).serve('who', () => crew.sleep(worker, 50).then(() => worker))
   const withdraws = [1, 2].map(serve)
@@ -174,7 +174,7 @@ t.test('an idempotent call that a live worker has lost is repeated at that worke
   t.equal(await crew.value(call), owner)
 })
 
-t.test('no call of a burst is refused when the inputs take several frames', async (t) => {
+t.test('runs every call of a burst in order when the inputs span several frames', async (t) => {
   const { crew, apply, order } = await workshop({ concurrency: 2, queue: 2 }, 0.01)
   const calls = upTo(200).map((n) => crew.watch(apply(n, byKey, 0, new Uint8Array(20_000))))
   for (const call of calls) await crew.settles(call)

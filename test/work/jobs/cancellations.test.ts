@@ -1,7 +1,7 @@
 import t from 'tap'
 import { forEver, queuedCrew } from '../fixtures/simulated.js'
 
-t.test('a cancelled job stays cancelled when its worker dies', async (t) => {
+t.test('a canceled job stays canceled when its worker dies', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   crew.work(1).serve('wipe', forEver, { durable: true })
   const token = await crew.work(0).enqueue('wipe')
@@ -13,7 +13,7 @@ t.test('a cancelled job stays cancelled when its worker dies', async (t) => {
   t.strictSame(await crew.work(0).queues(), [])
 })
 
-t.test('the source of a job is closed and its slot freed, whether it is silent or endless', async (t) => {
+t.test('canceling or timing out a job closes its idle or endless iterator and frees its slot', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   let closed = 0
   const silent = { [Symbol.asyncIterator]: () => ({ next: forEver, return: () => closed++ }) }
@@ -39,7 +39,7 @@ t.test('the source of a job is closed and its slot freed, whether it is silent o
   }
 })
 
-t.test('the outcome of a cancelled job is reported when its handler has ended', async (t) => {
+t.test('reports the outcome of a canceled job only after its handler has finished', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const events: string[] = []
   const withdraw = crew.work(1).serve(
@@ -67,7 +67,7 @@ t.test('the outcome of a cancelled job is reported when its handler has ended', 
   t.strictSame(events, ['tidied', 'the job was cancelled', 'the job was cancelled'])
 })
 
-t.test('cancel() and the outcome agree at every moment of a slow queue, with crashes', async (t) => {
+t.test('the result of cancel() always matches the outcome, despite queue latency and crashes', async (t) => {
   const { crew, sim, queue, restart } = await queuedCrew(2)
   const work = crew.work(0)
   const serve = (): unknown =>

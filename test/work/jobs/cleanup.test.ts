@@ -17,7 +17,7 @@ async function withDead(t: Test, count: number, url = 'memory:') {
   return { queue, work }
 }
 
-t.test('an invalid time is refused, and discards nothing', async (t) => {
+t.test('discardAll() rejects an invalid before option without discarding anything', async (t) => {
   const { work } = await withDead(t, 1)
   const texts = ['', 'yesterday', '7d', '2999', '2999-02-30', '2999-01-01T08:00', '2999-01-01T25:00Z', '1/2/2999']
   const others = [undefined, null, NaN, Infinity, 0, -1, 86_400_000, 2e9, 2e15, new Date(NaN), true, [], {}]
@@ -28,13 +28,13 @@ t.test('an invalid time is refused, and discards nothing', async (t) => {
   }
 })
 
-t.test('dead letters of several batches are discarded', async (t) => {
+t.test('discardAll() discards more dead letters than fit in one batch', async (t) => {
   const { work } = await withDead(t, 501)
   t.strictSame(await work.discardAll('mail'), { count: 501, isCut: false })
   t.strictSame(await work.queues(), [])
 })
 
-long('a failure after the first batch does not claim that nothing was discarded', async (t) => {
+long('discardAll() does not report maybeExecuted: false if it fails after the first batch', async (t) => {
   const { queue, work } = await withDead(t, 501, `file:${await folder(t)}`)
   const lists = queue.engine.lists!
   const page: typeof lists.page = (name, state, limit, from, manner) =>
@@ -47,7 +47,7 @@ long('a failure after the first batch does not claim that nothing was discarded'
   t.strictSame([error.code, error.maybeExecuted], ['ERR_QUEUE', undefined])
 })
 
-long('a dry run says that it is cut, and an engine without pages discards beyond its first list', async (t) => {
+long('a dry run reports truncation, and discardAll() is not truncated without pagination support', async (t) => {
   const { queue, work } = await withDead(t, 10_001, `file:${await folder(t)}`)
   t.strictSame(await work.discardAll('mail', { dryRun: true }), { count: 10_000, isCut: true })
   Object.defineProperty(queue.engine, 'lists', { value: undefined })

@@ -14,7 +14,7 @@ function mostInASecond(times: readonly number[]): number {
   return Math.max(...times.map((from) => times.filter((time) => time >= from && time < from + 1_000).length))
 }
 
-t.test('the crash of a limited worker costs no attempt, and an urgent job begins next', async (t) => {
+t.test('rate-limited jobs start by priority and lose no attempts when their worker crashes', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const work = crew.work(0)
   const begun: unknown[] = []
@@ -31,7 +31,7 @@ t.test('the crash of a limited worker costs no attempt, and an urgent job begins
   t.match(await work.queues(), [{ waiting: 296, running: 0, dead: 0 }])
 })
 
-t.test('a job that waits for a slot or for another job loses no attempt with its worker', async (t) => {
+t.test('a job waiting for a slot or a dependency loses no attempt when its worker crashes', async (t) => {
   const { crew, sim, queue, restart } = await queuedCrew(2)
   const work = crew.work(0)
   const first = await work.enqueue('first')
@@ -53,7 +53,7 @@ t.test('a job that waits for a slot or for another job loses no attempt with its
 })
 
 for (const callMs of [10, 150]) {
-  t.test(`a limit keeps its rate beside direct calls of ${callMs} ms that fill all slots`, async (t) => {
+  t.test(`rate-limited jobs reach their rate while direct calls of ${callMs} ms fill all slots`, async (t) => {
     const { crew, sim } = await queuedCrew(1)
     const work = crew.work(0)
     let [jobs, calls] = [0, 0]
@@ -75,7 +75,7 @@ for (const callMs of [10, 150]) {
   })
 }
 
-t.test('limited jobs do not begin in a burst when their slots become free', async (t) => {
+t.test('rate-limited jobs do not start in a burst when slots become free', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
   const begun: number[] = []
@@ -91,7 +91,7 @@ t.test('limited jobs do not begin in a burst when their slots become free', asyn
   t.ok(begun.length >= 20 && mostInASecond(begun) <= 11, `${begun.length}, ${mostInASecond(begun)} in a second`)
 })
 
-t.test('a high limit is reached and kept on a slow queue', async (t) => {
+t.test('throughput matches a high rate limit despite queue latency', async (t) => {
   const { crew, sim, queue } = await queuedCrew(2)
   let begun = 0
   await crew.work(0).limit('fast', 500)
@@ -102,7 +102,7 @@ t.test('a high limit is reached and kept on a slow queue', async (t) => {
   t.ok(begun >= 480 && begun <= 525, `${begun}`)
 })
 
-t.test('a clock that was ahead for a moment does not stop a limited name', async (t) => {
+t.test('rate-limited jobs keep running after the clock briefly jumps ahead', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   let begun = 0
   await crew.work(0).limit('timed', 2)
@@ -116,7 +116,7 @@ t.test('a clock that was ahead for a moment does not stop a limited name', async
   t.ok(begun >= 8 && begun <= 10, `${begun}`)
 })
 
-t.test('jobs that wait for their start leave the slots to direct calls', async (t) => {
+t.test('jobs delayed by a rate limit do not take slots from direct calls', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
   const begun: unknown[] = []
@@ -128,7 +128,7 @@ t.test('jobs that wait for their start leave the slots to direct calls', async (
   t.strictSame(begun, ['job', 'call'])
 })
 
-t.test('a job begins as soon as the last of its predecessors is done, however long it has waited', async (t) => {
+t.test('a job starts as soon as its last dependency finishes, however long it has waited', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const work = crew.work(0)
   const times: number[] = []
@@ -140,7 +140,7 @@ t.test('a job begins as soon as the last of its predecessors is done, however lo
   t.equal(times.length, 4)
 })
 
-t.test('a key that is used again is no predecessor of the jobs that waited for its first use', async (t) => {
+t.test('reusing a key does not affect jobs that depend on the earlier job with that key', async (t) => {
   const { crew, sim } = await queuedCrew(1, { keep: 1_000 })
   const work = crew.work(0)
   const withdraw = work.serve('nightly', () => undefined, { durable: true })
@@ -153,7 +153,7 @@ t.test('a key that is used again is no predecessor of the jobs that waited for i
   t.equal(await crew.value(work.outcome(token)), 'made')
 })
 
-t.test('an unknown predecessor counts as done, with a warning', async (t) => {
+t.test('an unknown dependency is treated as done, with a warning', async (t) => {
   const { crew } = await queuedCrew(1)
   const work = crew.work(0)
   work.serve('orphan', () => 'begun', { durable: true })
@@ -166,7 +166,7 @@ t.test('an unknown predecessor counts as done, with a warning', async (t) => {
   t.match(warned, [/^the after option of "orphan" names the unknown job x{24}, which is treated as done/])
 })
 
-long('a cancelled predecessor that expires in the step of its waiter causes a warning, each time', async (t) => {
+long('warns about each canceled dependency that expires just as its dependent job is enqueued', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
   const cancelled = await enqueueAll(2, () => work.enqueue('charge'))
@@ -181,7 +181,7 @@ long('a cancelled predecessor that expires in the step of its waiter causes a wa
   )
 })
 
-t.test('an emit after shutdown has abandoned the job rejects, but needs no handler', async (t) => {
+t.test('emit() rejects after shutdown abandons the job, without causing an unhandled rejection', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const [producer, worker] = [crew.work(0), crew.work(1)]
   const started = deferred<Call>()

@@ -41,7 +41,7 @@ class WorkerProcess {
   }
 }
 
-t.test('durable jobs work on an engine that fails, delays and delivers twice', async (t) => {
+t.test('durable jobs tolerate engine failures, delays and duplicate deliveries', async (t) => {
   const newQueue = async (): Promise<TestQueue> => {
     const [queue, faults] = [memoryQueue(), new Faults(7)]
     return { ...queue, open: async () => new Queue('faulty', faulty(await queue.open(), faults)) }
@@ -49,7 +49,7 @@ t.test('durable jobs work on an engine that fails, delays and delivers twice', a
   await contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: true })
 })
 
-t.test('another worker runs the job of a killed worker at once; a blocked worker keeps its job', async (t) => {
+t.test("a frozen worker keeps its job, but a killed worker's job moves to another worker", async (t) => {
   const url = `file://${await folder(t)}`
   const { peer, work } = await peerWith(t, await openQueue(url))
   const [first, second] = [new WorkerProcess(t, url, peer.name), new WorkerProcess(t, url, peer.name)]

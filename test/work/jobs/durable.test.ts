@@ -24,7 +24,7 @@ function doubtful(): Queue {
   return new Queue('doubtful', engine)
 }
 
-t.test('a doubtful delivery does not begin while a live peer holds the job', async (t) => {
+t.test('a possible redelivery does not start while a live peer is running the job', async (t) => {
   const { open } = memoryQueue()
   const [one, two] = [await open(), await open()]
   const faults = new Faults(1)
@@ -60,7 +60,7 @@ t.test('a doubtful delivery does not begin while a live peer holds the job', asy
   t.strictSame(begun, ['a'], 'the outcome settles both deliveries')
 })
 
-t.test('one of two peers begins a job that both get as doubtful deliveries at the same time', async (t) => {
+t.test('only one peer starts a job that is redelivered to two peers at the same time', async (t) => {
   const crew = await Crew.of(2)
   const begun: number[] = []
   for (const at of [0, 1]) {
@@ -80,7 +80,7 @@ t.test('one of two peers begins a job that both get as doubtful deliveries at th
   t.equal(begun.length, 1)
 })
 
-t.test('a new peer that knows no other does not begin a doubtful delivery', async (t) => {
+t.test('a joining peer does not start a possible redelivery until it has reached the cluster', async (t) => {
   const crew = await Crew.of(1, { queue: doubtful() })
   const late = crew.sim.add()
   crew.sim.partition([0], [1])
@@ -97,7 +97,7 @@ t.test('a new peer that knows no other does not begin a doubtful delivery', asyn
   t.equal(begun, 1)
 })
 
-long('a live peer that does not answer counts as holding the job', async (t) => {
+long('a live peer that fails to say whether it is running a job is assumed to be running it', async (t) => {
   const { open } = memoryQueue()
   const faults = new Faults(1)
   const b = await peerWith(t, new Queue('again', faulty(await open(), faults, { isQuiet: true })))
@@ -119,7 +119,7 @@ long('a live peer that does not answer counts as holding the job', async (t) => 
   await until(() => begun.length === 1)
 })
 
-t.test('a job survives the loss of the engine', async (t) => {
+t.test('a job completes despite a temporary engine outage', async (t) => {
   const { open } = memoryQueue()
   const faults = new Faults(3)
   const { work } = await peerWith(t, new Queue('faulty', faulty(await open(), faults, { isQuiet: true })))
@@ -138,7 +138,7 @@ t.test('a job survives the loss of the engine', async (t) => {
   t.equal(await work.outcome(token), 1)
 })
 
-t.test('a job is settled for every value that its handler throws', async (t) => {
+t.test('a job fails cleanly no matter what value its handler throws', async (t) => {
   const { work } = await peerWith(t, await openQueue('memory:'))
   const thrown: [string, unknown, ErrorCode][] = [
     ['a getter', Object.defineProperty(new Error('a'), 'code', { get: () => 1n / 0n }), 'ERR_HANDLER'],
@@ -174,7 +174,7 @@ t.test('a job is settled for every value that its handler throws', async (t) => 
   t.ok((await work.queues()).every(({ running, dead }) => running === 0 && dead === 1))
 })
 
-t.test('a job whose outcome the engine refuses ends with an error', async (t) => {
+t.test('a job fails with ERR_HANDLER if the engine rejects its result', async (t) => {
   const queue = await openQueue('memory:')
   const finish = async (): Promise<void> => {
     throw new RangeError('not that')
@@ -184,7 +184,7 @@ t.test('a job whose outcome the engine refuses ends with an error', async (t) =>
   await t.rejects(work.outcome(await work.enqueue('odd')), { code: 'ERR_HANDLER', message: /cannot be stored/ })
 })
 
-t.test('a wait for an outcome fails when its dispatcher stops or the queue is closed', async (t) => {
+t.test('outcome() rejects when its dispatcher stops or the queue is closed', async (t) => {
   const queue = await openQueue('memory:')
   const { peer, work } = await peerWith(t, queue)
   const token = await work.enqueue('unserved')
@@ -212,7 +212,7 @@ async function crewWith(): Promise<{ crew: Crew; engine: ManualEngine; queue: Qu
   return { crew, engine, queue, work }
 }
 
-t.test('a closed queue ends all claims, so that others may begin the jobs', async (t) => {
+t.test('closing the queue aborts handlers and releases all claimed jobs', async (t) => {
   const { crew, queue, work } = await crewWith()
   const reasons: unknown[] = []
   work.serve(
@@ -237,7 +237,7 @@ t.test('a closed queue ends all claims, so that others may begin the jobs', asyn
   t.strictSame(reasons, ['the queue was closed'], 'the running handler is aborted')
 })
 
-t.test('retries end when the queue is closed', async (t) => {
+t.test('stops retrying engine operations when the queue is closed', async (t) => {
   const { crew, engine, queue, work } = await crewWith()
   let tries = 0
   engine.finish = async () => {
@@ -255,7 +255,7 @@ t.test('retries end when the queue is closed', async (t) => {
   t.equal(tries, before)
 })
 
-t.test('an engine that does not answer delays the end of a service by the grace at most', async (t) => {
+t.test('an unresponsive engine delays withdrawal and shutdown only for a limited time', async (t) => {
   const { crew, engine, work } = await crewWith()
   const withdraw = work.serve('mute', () => new Promise(() => undefined), { durable: true, concurrency: 1 })
   work.serve('stop', () => new Promise(() => undefined), { durable: true })
@@ -267,7 +267,7 @@ t.test('an engine that does not answer delays the end of a service by the grace 
   await crew.settles(work.stop({ grace: 0 }), 5_200)
 })
 
-t.test('a service that waits for an absent engine is withdrawn at once', async (t) => {
+t.test('a service is withdrawn immediately while its engine is unreachable', async (t) => {
   const { crew, engine, work } = await crewWith()
   let isAway = true
   let takes = 0
@@ -285,7 +285,7 @@ t.test('a service that waits for an absent engine is withdrawn at once', async (
   t.equal(takes, 0, 'no consumer starts when the engine is back')
 })
 
-t.test('a job that expires while it waits for a slot is not begun', async (t) => {
+t.test('a job that expires while waiting for a slot never starts', async (t) => {
   const { crew, work } = await crewWith()
   const begun: unknown[] = []
   work.serve(
@@ -304,7 +304,7 @@ t.test('a job that expires while it waits for a slot is not begun', async (t) =>
   t.strictSame(begun, ['first', 'next'])
 })
 
-t.test('a blob is deleted when no job refers to it, and kept when one may', async (t) => {
+t.test('a blob is deleted when no job refers to it, and kept while a job might', async (t) => {
   const { crew, engine, work } = await crewWith()
   const large = 'x'.repeat(300_000)
   await work.enqueue('none', large, { key: 'k' })
@@ -338,7 +338,7 @@ t.test('a blob is deleted when no job refers to it, and kept when one may', asyn
   await crew.settles(withdraw({ grace: 0 }))
 })
 
-t.test('a handler can enqueue while its dispatcher stops', async (t) => {
+t.test('a handler can enqueue jobs while its dispatcher is shutting down', async (t) => {
   const { crew, work } = await crewWith()
   work.serve('order', () => crew.sleep(0, 400).then(() => work.enqueue('mail')))
   const order = work.request<string>('order')
@@ -348,7 +348,7 @@ t.test('a handler can enqueue while its dispatcher stops', async (t) => {
   await t.rejects(work.enqueue('mail'), { code: 'ERR_STOPPED' })
 })
 
-t.test('a queue that is being closed cannot be used', async (t) => {
+t.test('using a queue throws ERR_BUSY while the peer is still closing it', async (t) => {
   const { crew, work } = await crewWith()
   const other = new Dispatcher(crew.peer(0))
   work.serve('slow', () => crew.sleep(0, 400), { durable: true })
@@ -365,7 +365,7 @@ t.test('a queue that is being closed cannot be used', async (t) => {
   t.equal(await crew.value(next.outcome(await next.enqueue('second'))), 'ok')
 })
 
-t.test('a signal ends the wait for an outcome while a large result is read', async (t) => {
+t.test('an abort signal cancels outcome() while a large result is being read', async (t) => {
   const queue = await openQueue('memory:')
   const { peer, work } = await peerWith(t, queue)
   const reading = new AbortController()
@@ -374,7 +374,7 @@ t.test('a signal ends the wait for an outcome while a large result is read', asy
   await t.rejects(work.outcome(await work.enqueue('large'), { signal: reading.signal }), { code: 'ERR_ABORTED' })
 })
 
-t.test('invalid options are refused with the name, the rule and the value', async (t) => {
+t.test('an invalid option is rejected with its name, the allowed values and the given value', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const bad: [object, RegExp][] = [
     [{ attempts: 0 }, /^attempts must be an integer from 1 to 1000, got 0$/],
@@ -410,7 +410,7 @@ t.test('invalid options are refused with the name, the rule and the value', asyn
   t.throws(() => new Dispatcher(peer, { queue: another }), { code: 'ERR_BUSY' })
 })
 
-t.test('an engine without dedupe refuses it, and names those that have it', async (t) => {
+t.test('an engine without dedupe rejects the option and lists the engines that support it', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   await using queue = await openQueue('memory:')
@@ -419,7 +419,7 @@ t.test('an engine without dedupe refuses it, and names those that have it', asyn
   await t.rejects(new Dispatcher(peer, { queue }).enqueue('x', 1, { dedupe: 'a' }), { code: 'ERR_OPTION', message })
 })
 
-t.test('without a queue, the error says how to open one', async (t) => {
+t.test('using jobs without a queue fails with an error that explains how to open one', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   const work = new Dispatcher(peer)
   t.teardown(() => peer.stop())
@@ -428,7 +428,7 @@ t.test('without a queue, the error says how to open one', async (t) => {
   t.equal(work.hasQueue, false)
 })
 
-t.test('a job whose own calls fail because its peer stops keeps its attempt', async (t) => {
+t.test('a job loses no attempt when its nested call fails because the peer is shutting down', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   let calls = 0
   work.serve('inner', () => new Promise(() => void calls++))
@@ -441,7 +441,7 @@ t.test('a job whose own calls fail because its peer stops keeps its attempt', as
   t.equal(await work.outcome(token), 1)
 })
 
-t.test('the error of a job that was begun has maybeExecuted set', async (t) => {
+t.test('outcome() errors set maybeExecuted if the job may have started', async (t) => {
   const { crew, work } = await crewWith()
   const maybe = async (token: string, options = {}): Promise<unknown> => {
     const { code, maybeExecuted } = await crew.error(work.outcome(token, options))
@@ -459,7 +459,7 @@ t.test('the error of a job that was begun has maybeExecuted set', async (t) => {
   t.match(waits.error, { code: 'ERR_STOPPED', maybeExecuted: true })
 })
 
-t.test('running jobs of another queue are not listed, though they have the same name', async (t) => {
+t.test('jobs() omits running jobs with the same name from another queue', async (t) => {
   const first = await peerWith(t, await openQueue('memory:'))
   const second = await peerWith(t, await openQueue('memory:'), [first.peer.name])
   await until(() => first.peer.livePeers().length === 1)
@@ -486,7 +486,7 @@ t.test('running jobs of another queue are not listed, though they have the same 
   }
 })
 
-t.test('a worker whose jobs run on through a pause leaves new ones to others', async (t) => {
+t.test('a worker that is still at capacity after pause() and resume() leaves new jobs to others', async (t) => {
   const { open } = memoryQueue()
   const first = await peerWith(t, await open())
   const second = await peerWith(t, await open(), [first.peer.name])

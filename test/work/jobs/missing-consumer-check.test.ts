@@ -22,7 +22,7 @@ async function setUp() {
   return { add, peer, work, withdraw, warnings }
 }
 
-t.test('a process is warned once about each job name that it serves without durable: true', async (t) => {
+t.test('warns once for each enqueued job name that the process serves without durable: true', async (t) => {
   const { work, warnings } = await setUp()
   work.serve('sms', String)
   const enqueue = () => Promise.all(['mail', 'mail', 'sms'].map((name) => work.enqueue(name)))
@@ -30,7 +30,7 @@ t.test('a process is warned once about each job name that it serves without dura
   t.strictSame(await warnings(enqueue), [])
 })
 
-t.test('the jobs of a schedule cause the warning too', async (t) => {
+t.test('scheduled jobs also trigger the durable: true warning', async (t) => {
   const { work, warnings } = await setUp()
   t.equal((await warnings(() => work.schedule('mail', 1_000))).length, 1)
 })
@@ -73,7 +73,7 @@ t.test('there is no warning if the process starts to consume the jobs itself', a
   t.strictSame(await warnings(run), [])
 })
 
-t.test('a delayed job is checked once it is due, and does not hide an earlier job', async (t) => {
+t.test('a delayed job is checked once it is due, and does not suppress the warning for other jobs', async (t) => {
   const { work, warnings } = await setUp()
   work.serve('sms', String)
   t.strictSame(
@@ -84,24 +84,21 @@ t.test('a delayed job is checked once it is due, and does not hide an earlier jo
   t.match(await warnings(async () => undefined), { length: 1, 0: /"sms"/ })
 })
 
-t.test(
-  'there is no warning if a worker outside the cluster has a backlog, or takes the job when it is due',
-  async (t) => {
-    const { add, work, warnings } = await setUp()
-    const outside = (await add()).work
-    outside.serve('mail', forEver, { durable: true, concurrency: 1 })
-    outside.serve('sms', String, { durable: true })
-    work.serve('sms', String)
-    const run = async () => {
-      for (let i = 0; i < 50; i++) await outside.enqueue('mail')
-      await work.enqueue('mail')
-      await work.enqueue('sms', 1, { delay: 4_000 })
-    }
-    t.strictSame(await warnings(run), [])
-  },
-)
+t.test('there is no warning if a worker outside the cluster has a backlog or runs the delayed job', async (t) => {
+  const { add, work, warnings } = await setUp()
+  const outside = (await add()).work
+  outside.serve('mail', forEver, { durable: true, concurrency: 1 })
+  outside.serve('sms', String, { durable: true })
+  work.serve('sms', String)
+  const run = async () => {
+    for (let i = 0; i < 50; i++) await outside.enqueue('mail')
+    await work.enqueue('mail')
+    await work.enqueue('sms', 1, { delay: 4_000 })
+  }
+  t.strictSame(await warnings(run), [])
+})
 
-t.test('a paused name and a canceled job cause no warning, and do not prevent a later one', async (t) => {
+t.test('a paused name or a canceled job causes no warning, and does not suppress a later one', async (t) => {
   const { work, warnings } = await setUp()
   t.strictSame(await warnings(async () => work.cancel(await work.enqueue('mail'))), [])
   t.strictSame(await warnings(() => work.pause('mail').then(() => work.enqueue('mail'))), [])

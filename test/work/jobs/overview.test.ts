@@ -5,11 +5,15 @@ import { until } from '../../fixtures/until.js'
 import { onCallContract } from '../fixtures/on-call-contract.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 
-t.test('a folder answers an operator', async (t) => onCallContract(t, await openQueue(`file:${await folder(t)}`)))
+t.test('a file queue supports job inspection and cleanup', async (t) =>
+  onCallContract(t, await openQueue(`file:${await folder(t)}`)),
+)
 
-t.test('a queue in memory answers an operator', async (t) => onCallContract(t, await openQueue('memory:')))
+t.test('an in-memory queue supports job inspection and cleanup', async (t) =>
+  onCallContract(t, await openQueue('memory:')),
+)
 
-t.test('a job whose delay has ended waits, although no process consumes jobs', async (t) => {
+t.test('a delayed job is counted as waiting once it is due, even without any consumer', async (t) => {
   const { work } = await peerWith(t, await openQueue('memory:'))
   const { dueAt } = (await work.job(await work.enqueue('mail', 1, { delay: 1 })))!
   await work.enqueue('mail', 2, { delay: 3_600_000 })
@@ -17,7 +21,7 @@ t.test('a job whose delay has ended waits, although no process consumes jobs', a
   t.hasStrict(await work.overview(), [{ waiting: 1, delayed: 1, oldestDueAt: dueAt }])
 })
 
-t.test('the oldest due job is found behind jobs of a higher priority', async (t) => {
+t.test('oldestDueAt reports the oldest due job even if newer jobs have a higher priority', async (t) => {
   const { work } = await peerWith(t, await openQueue('memory:'))
   const { enqueuedAt } = (await work.job(await work.enqueue('mail')))!
   await until(() => Date.now() > enqueuedAt! + 1)
@@ -25,7 +29,7 @@ t.test('the oldest due job is found behind jobs of a higher priority', async (t)
   t.hasStrict(await work.overview(), [{ waiting: 2, oldestDueAt: Math.floor(enqueuedAt!) }])
 })
 
-t.test('running jobs need a worker if the engine counts delayed jobs among them', async (t) => {
+t.test('running jobs without a worker set isUnserved if the engine counts delayed jobs as running', async (t) => {
   const isUnserved = (delayed: number | undefined, running: number, workers: string[] = []): boolean =>
     buildOverview({ name: 'mail', waiting: 0, delayed, running, dead: 0 }, undefined, workers, 0).isUnserved
   t.ok(isUnserved(undefined, 25))

@@ -27,7 +27,7 @@ async function withQuarantinedJob(t: Test) {
   return { work, token, isIn }
 }
 
-t.test('the quarantined jobs of all queues of a process begin one at a time', async (t) => {
+t.test('a process runs quarantined jobs one at a time across all its queues', async (t) => {
   const peers = [await withQuarantinedJob(t), await withQuarantinedJob(t), await withQuarantinedJob(t)] as const
   const [, withdrawn, last] = peers
   const begun: number[] = []

@@ -4,14 +4,14 @@ import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { peerWith } from '../fixtures/queued.js'
 
-t.test('an unreadable job is left to other workers, for twice as long each time up to a minute', (t) => {
+t.test('the requeue delay of an unreadable job doubles each time, up to one minute', (t) => {
   const jobs = new UnreadableJobs()
   const pauses = Array.from({ length: 8 }, (_, at) => jobs.add('a', 's', at))
   t.strictSame(pauses, [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000])
   t.end()
 })
 
-t.test('an unreadable job is counted until another worker has taken it', (t) => {
+t.test('an unreadable job is no longer counted once it stops being redelivered', (t) => {
   const jobs = new UnreadableJobs()
   for (const token of ['a', 'b']) jobs.add(token, 's', 0)
   jobs.add('c', 'other', 0)
@@ -28,7 +28,7 @@ t.test('an unreadable job is counted until another worker has taken it', (t) => 
   t.end()
 })
 
-t.test('job:failed and job:dead have the input as it was enqueued, also a large one', async (t) => {
+t.test('job:failed and job:dead carry the original input, even if it is large', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const inputs: unknown[] = []
   peer.on('job:failed', ({ input }) => inputs.push(input)).on('job:dead', ({ input }) => inputs.push(input))

@@ -39,21 +39,21 @@ for (const [name, read] of Object.entries(reads)) {
     t.strictSame(await warnings(() => read(work, token)), [])
   })
 
-  t.test(`${name}() warns a script that stops immediately`, async (t) => {
+  t.test(`${name}() warns even if the script shuts down immediately`, async (t) => {
     const { add, token, warnings } = await setUp()
     const { peer, work } = await add()
     t.equal((await warnings(() => read(work, token).then(() => peer.stop()))).length, 1)
   })
 }
 
-t.test('a worker is warned about the job of a worker outside its cluster', async (t) => {
+t.test('a worker also warns about a job that is running outside its cluster', async (t) => {
   const { add, token, warnings } = await setUp()
   const { work } = await add()
   work.serve('it', forEver, { durable: true })
   t.equal((await warnings(() => work.progress(token))).length, 1)
 })
 
-t.test('a reader that is still joining is not warned', async (t) => {
+t.test('there is no warning while the reading peer is still joining the cluster', async (t) => {
   const { add, worker, token, warnings } = await setUp()
   const { work } = await add(worker.peer.name)
   t.strictSame(await warnings(async () => t.equal((await work.job(token))?.worker, undefined)), [])
@@ -83,7 +83,7 @@ t.test('a job that waits for a slot causes no warning, on its worker or elsewher
   t.strictSame(await warnings(() => work.progress(token)), [])
 })
 
-t.test('polling progress() reads the queue once in 2 s, however many users poll', async (t) => {
+t.test('progress() reads the queue only once every 2 s, however many jobs are polled', async (t) => {
   const { world, add, queue } = await setUp()
   const { peer, work } = await add()
   const tokens = await world.settle(Promise.all(Array.from({ length: 50 }, () => work.enqueue('it'))))
@@ -95,7 +95,7 @@ t.test('polling progress() reads the queue once in 2 s, however many users poll'
   t.equal(find.callCount, 3)
 })
 
-t.test('a poller is warned about a job that was still waiting at its first poll', async (t) => {
+t.test('warns about a job that was still waiting when it was first polled', async (t) => {
   const { world, add, worker, warnings } = await setUp()
   worker.work.serve('later', forEver, { durable: true })
   const { work } = await add()
@@ -104,7 +104,7 @@ t.test('a poller is warned about a job that was still waiting at its first poll'
   t.equal((await warnings(() => work.progress(token))).length, 1)
 })
 
-t.test('a poller is warned about a job that it always polls after another one', async (t) => {
+t.test('warns about a job even if it is always polled right after another job', async (t) => {
   const { world, add, token, warnings } = await setUp()
   const { work } = await add()
   const waiting = await world.settle(work.enqueue('other'))

@@ -2,7 +2,7 @@ import t from 'tap'
 import { openQueue, type QueueFaults } from '../../../lib/work/index.js'
 import { forEver, queuedCrew } from '../fixtures/simulated.js'
 
-t.test('delays, schedules and the expiry of outcomes follow virtual time', async (t) => {
+t.test('delays, schedules and outcome expiry follow virtual time', async (t) => {
   const { crew, sim } = await queuedCrew(2, { keep: 5_000 })
   const begun: number[] = []
   let ticks = 0
@@ -22,7 +22,7 @@ t.test('delays, schedules and the expiry of outcomes follow virtual time', async
   t.equal(await crew.work(0).peek(token), undefined)
 })
 
-t.test('a crash returns the jobs and locks of a peer, and a stall does not', async (t) => {
+t.test("a peer's jobs and locks are released when it crashes, but not when it stalls", async (t) => {
   const { crew, sim, queue, restart } = await queuedCrew(2)
   crew.work(1).serve('held', forEver, { durable: true })
   void queue.of(crew.peer(1)).lock('x', forEver)
@@ -42,7 +42,7 @@ t.test('a crash returns the jobs and locks of a peer, and a stall does not', asy
   await queue.close()
 })
 
-t.test('jobs return although all peers crash at once', async (t) => {
+t.test('a running job is redelivered after the only peer crashes and restarts', async (t) => {
   const { crew, sim, restart } = await queuedCrew(1)
   crew.work(0).serve('held', forEver, { durable: true })
   const token = await crew.work(0).enqueue('held')
@@ -51,7 +51,7 @@ t.test('jobs return although all peers crash at once', async (t) => {
   t.equal(await crew.value(crew.work(0).outcome(token)), 2)
 })
 
-t.test('half of the failed calls have had their effect, and faults may hit one peer', async (t) => {
+t.test('faults can target one peer, and about half of the failed operations still take effect', async (t) => {
   const { crew, sim, queue } = await queuedCrew(2)
   const waiting = async (): Promise<number> => (await crew.work(1).queues())[0]?.waiting ?? 0
   const own = queue.of(crew.peer(0))
@@ -72,7 +72,7 @@ t.test('half of the failed calls have had their effect, and faults may hit one p
   }
 })
 
-t.test('the same seed gives the same tokens and the same order of jobs, under faults', async (t) => {
+t.test('the same seed produces the same tokens and job order, even with injected faults', async (t) => {
   const run = async (seed: number): Promise<string[]> => {
     const { crew, sim, queue } = await queuedCrew(2, { seed })
     const events: string[] = []
@@ -97,7 +97,7 @@ t.test('the same seed gives the same tokens and the same order of jobs, under fa
   t.strictNotSame(await run(2), first)
 })
 
-t.test('a stopped peer leaves no timer, and a closed queue ends all waits', async (t) => {
+t.test('a stopped peer leaves no timers, and closing the queue rejects a pending outcome()', async (t) => {
   const { crew, sim, queue } = await queuedCrew(2)
   crew.work(0).serve('x', () => 1, { durable: true })
   const token = await crew.work(0).enqueue('x', '', { delay: 60_000 })
@@ -106,7 +106,7 @@ t.test('a stopped peer leaves no timer, and a closed queue ends all waits', asyn
   await Promise.all([t.rejects(crew.work(1).outcome(token), { code: 'ERR_QUEUE' }), queue.close()])
 })
 
-t.test('each queue in memory is a new one, and has no backup', async (t) => {
+t.test('each in-memory queue is independent and does not support backup()', async (t) => {
   await using one = await openQueue('memory:')
   await using other = await openQueue('memory:')
   t.equal(await one.lock('x', () => other.lock('x', () => 'free', { wait: 0 })), 'free')

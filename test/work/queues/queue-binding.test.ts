@@ -1,7 +1,7 @@
 import t from 'tap'
 import { queuedCrew } from '../fixtures/simulated.js'
 
-t.test('a dispatcher that has let go of its queue in a stop says that it stops, not that it has none', async (t) => {
+t.test('enqueue() during shutdown fails with ERR_STOPPED rather than reporting a missing queue', async (t) => {
   const { crew } = await queuedCrew(2)
   const work = crew.work(0)
   work.serve('slow', () => crew.sleep(0, 5_000))

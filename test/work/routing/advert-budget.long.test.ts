@@ -47,7 +47,7 @@ async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random
 
 t.setTimeout(fileMs)
 
-t.test('32 busy peers send few adverts, and still balance their calls', async (t) => {
+t.test('32 busy peers balance their calls while sending few advertisements', async (t) => {
   const byChance = await balance(size, 'random')
   const [many, one] = [await balance(size, 'p2c'), await balance(1, 'least-loaded')]
   t.comment(JSON.stringify({ byChance, many, one }))

@@ -21,11 +21,11 @@ function advertsOf(workers: number, foreignPerSecond = 0): number[] {
   return all.map(({ count }) => count)
 }
 
-t.test('five workers advertise each second', async (t) => {
+t.test('five workers can each advertise once per second', async (t) => {
   t.strictSame(advertsOf(5), [120, 120, 120, 120, 120])
 })
 
-t.test('any number of workers shares five adverts a second, and each has its turn', async (t) => {
+t.test('any number of workers share five advertisements per second fairly', async (t) => {
   for (const workers of [10, 100, 300]) {
     const counts = advertsOf(workers)
     t.ok(counts.reduce((sum, count) => sum + count) <= 5.5 * 120)
@@ -33,11 +33,11 @@ t.test('any number of workers shares five adverts a second, and each has its tur
   }
 })
 
-t.test('workers that keep to no budget do not silence the others', async (t) => {
+t.test('workers that ignore the budget do not starve the others', async (t) => {
   t.ok(Math.min(...advertsOf(100, 50)) >= 1)
 })
 
-t.test('a large change goes first, and calls probe only while adverts are held back', async (t) => {
+t.test('large changes take priority, and calls probe only while advertisements are throttled', async (t) => {
   const budget = new AdvertBudget(() => 100)
   t.notOk(budget.wantsProbe(0))
   for (let i = 0; i < 40; i++) budget.count(0)

@@ -8,7 +8,7 @@ import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
 for (const { version, commit } of besideReleases) {
-  t.test(`a peer of ${version} reads the load of a host of entities`, async (t) => {
+  t.test(`a ${version} peer can read the load of a peer that hosts entities`, async (t) => {
     const lib = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
     const released = (await import(`${lib}/index.js`)) as typeof present
     const releasedWork = (await import(`${lib}/work/index.js`)) as typeof presentWork

@@ -3,14 +3,14 @@ import { entitiesFromAdvert, entitiesToAdvert } from '../../../lib/work/routing/
 
 const stats = { open: 4, waiting: 3, listeners: 2, shards: 1 }
 
-t.test('an advert carries the counts of at most 64 types', async (t) => {
+t.test('an advertisement includes statistics for at most 64 entity types', async (t) => {
   const types = Array.from({ length: 70 }, (_, i) => `type${i}`)
   const advert = entitiesToAdvert(new Map(types.map((type) => [type, () => stats])))
   t.equal(advert.length, 64)
   t.strictSame(entitiesFromAdvert(advert), new Map(types.slice(0, 64).map((type) => [type, stats])))
 })
 
-t.test('the reader skips malformed entries, and ignores further fields', async (t) => {
+t.test('decoding skips malformed entries and ignores additional fields', async (t) => {
   const bad = [
     null,
     'room',

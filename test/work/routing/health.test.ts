@@ -3,14 +3,14 @@ import { EndpointHealth, mayEject, withoutEjected } from '../../../lib/work/rout
 
 const fail = (health: EndpointHealth, times: number): boolean[] => Array.from({ length: times }, () => health.failed())
 
-t.test('an endpoint is to be ejected after five failures without a success between', async (t) => {
+t.test('five consecutive failures mark an endpoint for ejection', async (t) => {
   const health = new EndpointHealth()
   t.strictSame(fail(health, 4), [false, false, false, false])
   health.succeeded()
   t.strictSame(fail(health, 5), [false, false, false, false, true])
 })
 
-t.test('each ejection is twice as long as the one before, until a call succeeds', async (t) => {
+t.test('the ejection time doubles up to five minutes, and resets when a call succeeds', async (t) => {
   const health = new EndpointHealth()
   t.equal(health.eject(0), 10_000)
   t.ok(health.isEjected(9_999))

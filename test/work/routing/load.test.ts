@@ -14,7 +14,7 @@ t.test('the estimate is the latest report plus the calls sent since', async (t) 
   t.equal(load.inflight, 3)
 })
 
-t.test('the estimate is never below the calls under way from here', async (t) => {
+t.test("the estimate is never lower than this caller's number of calls in flight", async (t) => {
   const load = new LoadEstimate()
   for (let i = 0; i < 5; i++) load.callSent()
   load.report(1, 0)
@@ -23,7 +23,7 @@ t.test('the estimate is never below the calls under way from here', async (t) =>
   t.equal(load.inflight, 4)
 })
 
-t.test('reports count anew after a restart of the worker', async (t) => {
+t.test('accepts reports with lower sequence numbers after the worker restarts', async (t) => {
   const load = new LoadEstimate()
   load.report(900, 50)
   load.reset()
@@ -31,7 +31,7 @@ t.test('reports count anew after a restart of the worker', async (t) => {
   t.equal(load.inflight, 7)
 })
 
-t.test('reports count on when their stamps exceed the 32 bits of a reply', async (t) => {
+t.test('orders reports correctly when the 32-bit sequence number in replies wraps around', async (t) => {
   const load = new LoadEstimate()
   load.report(2 ** 32 - 1, 1)
   load.report(0, 2)

@@ -27,7 +27,7 @@ function counts(draw: () => WorkerCandidate | undefined, times = 3_000): Record<
   return found
 }
 
-t.test('choose returns the only candidate, or undefined without one', async (t) => {
+t.test('every policy returns the only candidate, or undefined if there is none', async (t) => {
   const random = seededRandom(1)
   for (const policy of ['p2c', 'least-loaded', 'random', 'round-robin', { key: 'k' }] as const) {
     t.equal(choose(policy, [], random, no), undefined)
@@ -35,7 +35,7 @@ t.test('choose returns the only candidate, or undefined without one', async (t) 
   }
 })
 
-t.test('the work of other services counts only while the lighter worker has a free slot', async (t) => {
+t.test('load from other services is considered only while the less loaded worker has a free slot', async (t) => {
   const random = seededRandom(1)
   const streaming = place('streaming', { pressure: 5, ownPressure: 0.75 })
   for (const [pressure, chosen] of [
@@ -51,7 +51,7 @@ t.test('the work of other services counts only while the lighter worker has a fr
   }
 })
 
-t.test('p2c never chooses the busiest of three, and treats equals alike', async (t) => {
+t.test('p2c never chooses the busiest of three workers, and spreads calls evenly among equals', async (t) => {
   const random = seededRandom(1)
   const busy = [place('a', { pressure: 1 }), place('b'), place('c')]
   const { a, b = 0, c = 0 } = counts(() => choose('p2c', busy, random, no))
@@ -86,7 +86,7 @@ t.test('least-loaded breaks ties by outstanding calls, then at random', async (t
   t.strictSame(others, {})
 })
 
-t.test('statuses sort as numbers, then strings, then the rest', async (t) => {
+t.test('statuses sort with numbers first, then strings, then other values', async (t) => {
   const sorted = [-1, 0.5, 3n, new Date(4), 'a', 'b', undefined]
   t.strictSame(
     sorted
@@ -108,14 +108,14 @@ t.test('statuses that are arrays compare element by element', async (t) => {
   t.equal(compareStatus([1, 'a'], [1, 'a']), 0)
 })
 
-t.test('round-robin takes turns', async (t) => {
+t.test('round-robin cycles through the workers in order', async (t) => {
   let turn = 0
   const places = [place('a'), place('b'), place('c')]
   const names = Array.from({ length: 6 }, () => choose('round-robin', places, seededRandom(1), () => turn++)?.peer)
   t.equal(names.join(''), 'abcabc')
 })
 
-t.test('a key keeps its worker, keys are spread evenly, and few move when a worker leaves', async (t) => {
+t.test('routing keys are stable and evenly spread, and move only when their own worker leaves', async (t) => {
   const places = Array.from({ length: 5 }, (_, i) => place(`10.0.0.${i}:9000`))
   const owner = (key: string, among: readonly WorkerCandidate[]) => choose({ key }, among, seededRandom(1), no)?.peer
   const keys = Array.from({ length: 2_000 }, (_, i) => `key ${i}`)
@@ -135,7 +135,7 @@ t.test('a key keeps its worker, keys are spread evenly, and few move when a work
   for (const { peer } of places) t.ok(Math.abs(before.filter((name) => name === peer).length - 400) < 120)
 })
 
-t.test('a worker matches with any of some tags and all of others', async (t) => {
+t.test('a worker matches if it has one of the "any" tags and all of the "all" tags', async (t) => {
   const tags = new Set(['a', 'b'])
   t.ok(matchesTags(tags, { any: [], all: [] }))
   t.ok(matchesTags(tags, { any: ['a', 'x'], all: ['b'] }))

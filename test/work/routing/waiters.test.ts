@@ -45,7 +45,7 @@ t.test('a waiter fails after its timeout, when its signal aborts, and when its o
   await t.rejects(other as Promise<void>, { message: 'all stopped' })
 })
 
-t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
+t.test('a timeout of more than 24 days does not overflow the system timer or fire early', async (t) => {
   const { timers, clock } = manualClock()
   const wait = new RegistryWaiters(clock).wait(t, { ...waiting, isMet: () => false, timeoutMs: 3e9 })
   t.equal(timers[0]?.ms, 2 ** 31 - 1)

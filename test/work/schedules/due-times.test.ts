@@ -23,7 +23,7 @@ const rulesOf = (missed: MissedRunPolicy, more: Partial<DueRules> = {}): DueRule
   ...more,
 })
 
-t.test('missed times are due once, all, or not at all', async (t) => {
+t.test('the missed option selects the last missed occurrence, all of them or none', async (t) => {
   for (const missed of ['last', 'all', 'none'] as const) {
     const due = (lastMs: number) => dueTimes(seconds, { lastMs, gaps: [] }, at(start + 500), rulesOf(missed))?.times
     t.strictSame(due(start - 2_000), [start - 1_000, start], `${missed}: only late`)
@@ -42,7 +42,7 @@ t.test('missed times are due once, all, or not at all', async (t) => {
   t.equal(due('last', {}, start), undefined, 'it was issued')
 })
 
-t.test('a schedule continues in the time that a clock has leapt over, and catches up there', async (t) => {
+t.test('after a clock jump is corrected, a schedule runs the occurrences that the jump skipped', async (t) => {
   let progress: ScheduleProgress = { lastMs: start, gaps: [] }
   const step = (hour: number): number[] => {
     const due = dueTimes(hours, progress, at(start + hour * hourMs), rulesOf('last'))
@@ -56,12 +56,12 @@ t.test('a schedule continues in the time that a clock has leapt over, and catche
   t.strictSame([5, 6].map(step), [[], [6]], 'the time that came early has had its job')
 })
 
-t.test('a clock that is a little behind issues no time of a pause', async (t) => {
+t.test('a slightly slow clock does not trigger occurrences from when the schedule was paused', async (t) => {
   const resumed = skipUntilNow({ lastMs: start, gaps: [] }, start + hourMs)
   t.equal(dueTimes(seconds, resumed, at(start + hourMs - 5_000), rulesOf('all')), undefined)
 })
 
-t.test('no time is due twice or early, whatever the clocks do', async (t) => {
+t.test('no occurrence is due twice or early, however the clock jumps', async (t) => {
   const step = fc.record({
     nowMs: fc.integer({ min: 0, max: 60 }).map((n) => start + n * 7_300),
     missed: fc.constantFrom<MissedRunPolicy>('last', 'all', 'none'),

@@ -16,25 +16,25 @@ function timesOf(work: Dispatcher, name: string): number[] {
   return times
 }
 
-t.test('schedules in a folder keep the contract', async (t) => {
+t.test('a file queue satisfies the schedule contract', async (t) => {
   const url = `file:${await folder(t)}`
   await scheduleContract(t, () => openQueue(url))
 })
 
-t.test('schedules in memory keep the contract', async (t) => {
+t.test('an in-memory queue satisfies the schedule contract', async (t) => {
   const queue = await openQueue('memory:')
   t.teardown(() => queue.close())
   await scheduleContract(t, async (peer) => queue.of(peer))
 })
 
-t.test('each second has one job while processes come and go', async (t) => {
+t.test('enqueues exactly one job per second while processes start and exit', async (t) => {
   const url = `file:${await folder(t)}`
   const result = await runTicks(() => openQueue(url), 40, 1)
   t.match(result, { missing: 0, doubled: 0 })
   t.ok(result.processes > 1)
 })
 
-t.test('a schedule runs, is listed, paused and removed by any peer', async (t) => {
+t.test('any peer can run, list, pause, resume and remove a schedule', async (t) => {
   const url = `file:${await folder(t)}`
   const a = await peerWith(t, await openQueue(url))
   const b = await peerWith(t, await openQueue(url), [a.peer.name])
@@ -75,7 +75,7 @@ t.test('a schedule runs, is listed, paused and removed by any peer', async (t) =
   t.equal(await a.work.runSchedule('report'), undefined)
 })
 
-t.test('invalid schedules are refused', async (t) => {
+t.test('rejects invalid schedules', async (t) => {
   const { work } = await peerWith(t, await openQueue(`file:${await folder(t)}`))
   const refused = { code: 'ERR_OPTION' }
   await t.rejects(work.schedule('x', 'tomorrow'), refused)
@@ -93,7 +93,7 @@ t.test('invalid schedules are refused', async (t) => {
 })
 
 for (const missed of ['last', 'all', 'none'] as const) {
-  t.test(`with missed ${missed}, a clock that is 30 days ahead for two seconds changes nothing`, async (t) => {
+  t.test(`with missed: ${missed}, a clock that jumps 30 days ahead for two seconds has no effect`, async (t) => {
     const { crew, sim } = await queuedCrew(1)
     const times = timesOf(crew.work(0), 'tick')
     await crew.work(0).schedule('tick', 1_000, undefined, { missed })
@@ -112,26 +112,29 @@ for (const missed of ['last', 'all', 'none'] as const) {
 }
 
 for (const isDefinedAhead of [false, true]) {
-  t.test(`a schedule that was ${isDefinedAhead ? 'defined' : 'run'} 30 days ahead continues, and warns`, async (t) => {
-    const { crew, sim } = await queuedCrew(1)
-    const work = crew.work(0)
-    const times = timesOf(work, 'tick')
-    if (!isDefinedAhead) await work.schedule('tick', 1_000)
-    sim.skewClock(0, 30 * dayMs)
-    if (isDefinedAhead) await work.schedule('tick', 1_000)
-    await sim.run(12_000)
-    t.ok(times.some((at) => at > sim.now() + dayMs))
-    sim.skewClock(0, -30 * dayMs)
-    const backAt = sim.now()
-    const warnings = await warningsOf(() => sim.run(5_100))
-    t.equal(times.filter((at) => at > backAt && at <= backAt + 5_000).length, 5)
-    t.equal(new Set(times).size, times.length)
-    t.match(warnings, [/^the schedule "tick" has reached .* a clock is or was wrong/])
-    t.ok(((await work.schedules())[0]?.nextAt as number) <= sim.now() + 1_000)
-  })
+  t.test(
+    `a schedule ${isDefinedAhead ? 'defined' : 'run'} 30 days ahead warns and continues once the clock is fixed`,
+    async (t) => {
+      const { crew, sim } = await queuedCrew(1)
+      const work = crew.work(0)
+      const times = timesOf(work, 'tick')
+      if (!isDefinedAhead) await work.schedule('tick', 1_000)
+      sim.skewClock(0, 30 * dayMs)
+      if (isDefinedAhead) await work.schedule('tick', 1_000)
+      await sim.run(12_000)
+      t.ok(times.some((at) => at > sim.now() + dayMs))
+      sim.skewClock(0, -30 * dayMs)
+      const backAt = sim.now()
+      const warnings = await warningsOf(() => sim.run(5_100))
+      t.equal(times.filter((at) => at > backAt && at <= backAt + 5_000).length, 5)
+      t.equal(new Set(times).size, times.length)
+      t.match(warnings, [/^the schedule "tick" has reached .* a clock is or was wrong/])
+      t.ok(((await work.schedules())[0]?.nextAt as number) <= sim.now() + 1_000)
+    },
+  )
 }
 
-t.test('a peer whose clock is behind repeats no time', async (t) => {
+t.test('a peer whose clock is behind does not enqueue duplicate jobs', async (t) => {
   const { crew, sim } = await queuedCrew(2, { keep: 1_000 })
   const times = timesOf(crew.work(0), 'tick')
   await crew.work(0).schedule('tick', 5_000, undefined, { missed: 'all' })
@@ -142,7 +145,7 @@ t.test('a peer whose clock is behind repeats no time', async (t) => {
   t.equal(new Set(times).size, 24)
 })
 
-t.test('a peer that runs issues its times however late, with missed none as well', async (t) => {
+t.test('a running peer enqueues due jobs however late it is, even with missed: none', async (t) => {
   const { crew, sim, queue } = await queuedCrew(1)
   const work = crew.work(0)
   const date = new Date(sim.now() + 2_000)
@@ -159,7 +162,7 @@ t.test('a peer that runs issues its times however late, with missed none as well
   t.equal((await work.jobs('stalled')).jobs.length, 1, 'with a blocked event loop')
 })
 
-t.test('times that pass while no peer runs get no job with missed none', async (t) => {
+t.test('with missed: none, occurrences are skipped while no peer is running', async (t) => {
   const { crew, sim, restart } = await queuedCrew(1)
   await crew.work(0).schedule('tick', 1_000, undefined, { missed: 'none' })
   sim.crash(0)
@@ -171,7 +174,7 @@ t.test('times that pass while no peer runs get no job with missed none', async (
   t.ok(Math.min(...times) >= startAt - 10_000)
 })
 
-t.test('with overlap skip, one job runs at a time in the cluster, despite failures', async (t) => {
+t.test('with overlap: skip, one job runs at a time in the cluster despite queue failures', async (t) => {
   const { crew, sim, queue } = await queuedCrew(3)
   let [running, most, count] = [0, 0, 0]
   for (const [at, work] of crew.works.entries()) {
@@ -193,7 +196,7 @@ t.test('with overlap skip, one job runs at a time in the cluster, despite failur
   t.ok(count >= 6 && count <= 10, `${count} jobs`)
 })
 
-t.test('a change reads one schedule, however many there are', async (t) => {
+t.test('changing one schedule does not read all schedules', async (t) => {
   const { crew, queue } = await queuedCrew(1)
   const reads = t.capture(queue.of(crew.peer(0)).engine.records as object as { all(): unknown }, 'all')
   await crew.work(0).schedule('a', dayMs)
@@ -203,7 +206,7 @@ t.test('a change reads one schedule, however many there are', async (t) => {
   t.strictSame(reads(), [])
 })
 
-t.test('running processes define their schedules again when the queue has lost them', async (t) => {
+t.test('running processes recreate their schedules after the queue loses its data', async (t) => {
   const { crew, sim, queue } = await queuedCrew(3)
   const times = timesOf(crew.work(1), 'tick')
   for (const name of ['tick', 'paused', 'removed']) await crew.work(0).schedule(name, 1_000)

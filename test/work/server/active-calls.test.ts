@@ -20,7 +20,7 @@ async function serving(handlerOf: (crew: Crew) => Handler, options: ServeOptions
   return { crew, sim: crew.sim, caller: crew.work(0), worker: crew.work(1) }
 }
 
-t.test('a source is closed and its slot freed, wherever it waits when the call ends', async (t) => {
+t.test("closing a stream at any point closes the handler's source and frees its slot", async (t) => {
   let closed = 0
   const close = (): void => void closed++
   const sources: Record<string, () => unknown> = {
@@ -49,7 +49,7 @@ t.test('a source is closed and its slot freed, wherever it waits when the call e
   }
 })
 
-t.test('a request of an endless generator ends at its deadline', async (t) => {
+t.test('a request to an endless generator times out and frees its slot', async (t) => {
   const { crew, sim, caller, worker } = await serving(
     () =>
       function* () {
@@ -61,7 +61,7 @@ t.test('a request of an endless generator ends at its deadline', async (t) => {
   t.has(worker.stats, free)
 })
 
-t.test('a stream that may finish without its caller does not wait for credit', async (t) => {
+t.test('with onCallerLost: finish, a stream ignores backpressure once its caller is lost', async (t) => {
   let sent = 0
   const { sim, caller, worker } = await serving(
     () =>
@@ -77,7 +77,7 @@ t.test('a stream that may finish without its caller does not wait for credit', a
   t.has({ ...worker.stats, sent }, { ...free, sent: 1_000 })
 })
 
-long('a source that may finish without its caller is closed when it falls silent', async (t) => {
+long('with onCallerLost: finish, an idle source is eventually closed once its caller is lost', async (t) => {
   for (const kind of ['stream', 'request'] as const) {
     // The handler returns its source either before or after the caller is lost.
     for (const returnsMs of [1, 1_000]) {
@@ -101,7 +101,7 @@ long('a source that may finish without its caller is closed when it falls silent
   }
 })
 
-t.test('pushes wait without a limit, and each handler gets the whole default deadline', async (t) => {
+t.test('queued pushes wait indefinitely, and each handler gets the full default timeout', async (t) => {
   const deadlines: number[] = []
   const { crew, sim, caller } = await serving((crew) => (_, { deadline = NaN }) => {
     deadlines.push(deadline)
@@ -115,7 +115,7 @@ t.test('pushes wait without a limit, and each handler gets the whole default dea
   )
 })
 
-t.test('a push that its timeout or a stop drops is counted, with one warning for each cause', async (t) => {
+t.test('pushes dropped by a timeout or shutdown are counted, with one warning per cause', async (t) => {
   const { crew, sim, caller, worker } = await serving(() => forEver)
   const warnings = await warningsOf(async () => {
     await crew.value(Promise.all([0, 50, 50, undefined].map((timeout) => caller.push('it', 0, { timeout }))))
@@ -128,7 +128,7 @@ t.test('a push that its timeout or a stop drops is counted, with one warning for
   t.match(warnings, [/dropped before it ran: the call's deadline/, /aborted in its handler/, /dropped .* withdrawn/])
 })
 
-t.test('a waiting call with a key runs if a push has joined it, and leaves with the last request', async (t) => {
+t.test('a queued idempotency key is dropped when all its requests time out, unless a push shares it', async (t) => {
   const ran: unknown[] = []
   const { crew, sim, caller, worker } = await serving(
     (crew) => (input) => crew.sleep(1, 500).then(() => ran.push(input)),
@@ -141,7 +141,7 @@ t.test('a waiting call with a key runs if a push has joined it, and leaves with 
   t.has(worker.stats, free)
 })
 
-t.test('a withdrawal answers the calls that have joined another', async (t) => {
+t.test('shutdown fails all calls that share an execution through an idempotency key', async (t) => {
   const { crew, sim, caller, worker } = await serving(() => forEver)
   const calls = [1, 2].map(() => crew.watch(caller.request('it', 0, { key: 'a' })))
   await sim.run(50)
@@ -175,7 +175,7 @@ t.test('calls share one listener on their signal, and remove it', async (t) => {
   t.equal(getEventListeners(signal, 'abort').length, 0)
 })
 
-t.test('a request of a Readable gives its last chunk, and warns once', async (t) => {
+t.test('a request to a handler that returns a Readable gets the last chunk, and warns once', async (t) => {
   const { crew, caller } = await serving(() => () => Readable.from(['a', 'b']))
   const warnings = await warningsOf(async () => {
     t.strictSame(await crew.value(Promise.all([caller.request('it'), caller.request('it')])), ['b', 'b'])
@@ -184,12 +184,12 @@ t.test('a request of a Readable gives its last chunk, and warns once', async (t)
   t.match(warnings[0], 'read it with stream()')
 })
 
-t.test('on the real event loop', async (t) => {
+t.test('handlers behave correctly on the real event loop', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   const work = new Dispatcher(peer)
 
-  await t.test('a handler sees no store of a caller or of another handler', async (t) => {
+  await t.test('a handler does not inherit AsyncLocalStorage context from a caller or another handler', async (t) => {
     const tenant = new AsyncLocalStorage<string>()
     const enter = async (name: string): Promise<unknown> => {
       const seen = tenant.getStore()
@@ -201,7 +201,7 @@ t.test('on the real event loop', async (t) => {
     t.strictSame(seen, [undefined, undefined])
   })
 
-  await t.test('a generator that computes sends each value before it computes the next', async (t) => {
+  await t.test('a blocking generator sends each value before it computes the next', async (t) => {
     let made = 0
     work.serve('steps', function* () {
       while (made < 3) {
@@ -214,12 +214,15 @@ t.test('on the real event loop', async (t) => {
     t.strictSame(seen, [1, 2, 3])
   })
 
-  await t.test('a result does not wait for the next blocking handler, and the pause refuses no call', async (t) => {
-    let begun = 0
-    const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110 + begun++)
-    work.serve('block', block)
-    work.serve('tight', block, { concurrency: 1, queue: 0 })
-    t.strictSame(await Promise.all([1, 2, 3].map(() => work.request('block').then(() => begun))), [1, 2, 3])
-    await t.resolves(Promise.all([1, 2, 3].map(() => work.request('tight'))))
-  })
+  await t.test(
+    'a result is sent before the next blocking handler starts, and no call is rejected meanwhile',
+    async (t) => {
+      let begun = 0
+      const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110 + begun++)
+      work.serve('block', block)
+      work.serve('tight', block, { concurrency: 1, queue: 0 })
+      t.strictSame(await Promise.all([1, 2, 3].map(() => work.request('block').then(() => begun))), [1, 2, 3])
+      await t.resolves(Promise.all([1, 2, 3].map(() => work.request('tight'))))
+    },
+  )
 })

@@ -3,7 +3,7 @@ import t from 'tap'
 import { AdmissionQueue } from '../../../lib/work/server/admission.js'
 import { holds } from '../../fixtures/holds.js'
 
-t.test('items beyond the concurrency wait in order, and beyond the queue they are refused', async (t) => {
+t.test('queues items in order when all slots are taken, and rejects them when the queue is full', async (t) => {
   const slots = new AdmissionQueue<number>(2, 2)
   t.strictSame(
     [1, 2, 3, 4, 5].map((item) => slots.admit(item)),
@@ -19,12 +19,12 @@ t.test('items beyond the concurrency wait in order, and beyond the queue they ar
   t.strictSame([slots.running, slots.waiting], [0, 0])
 })
 
-t.test('without a queue, an item is refused when all slots are taken', async (t) => {
+t.test('without a queue, rejects an item when all slots are taken', async (t) => {
   const slots = new AdmissionQueue<number>(1, 0)
   t.strictSame([slots.admit(1), slots.admit(2)], ['run', 'full'])
 })
 
-t.test('the bounds hold in any order of steps, and no item is lost', async () => {
+t.test('respects both limits and loses no items in any sequence of operations', async () => {
   const sizes = fc.tuple(fc.integer({ min: 1, max: 5 }), fc.integer({ min: 0, max: 5 }))
   const steps = fc.array(fc.constantFrom('take', 'release', 'leave'), { maxLength: 200 })
   holds(
@@ -53,7 +53,7 @@ t.test('the bounds hold in any order of steps, and no item is lost', async () =>
   )
 })
 
-t.test('the retry time grows with the duration of items and the length of the queue', async (t) => {
+t.test('retryAfterMs grows with the processing time and the queue length', async (t) => {
   const slots = new AdmissionQueue<number>(1, 10)
   t.equal(slots.retryAfterMs, 1)
   for (let i = 0; i < 100; i++) {

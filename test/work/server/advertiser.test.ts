@@ -61,14 +61,14 @@ function newAdvertiser() {
   return { port, adverts, service }
 }
 
-t.test('an offer is advertised at once, with the load, and an idle load only once', async (t) => {
+t.test('advertises a new service with its load, and does not repeat the load while idle', async (t) => {
   const { port, adverts, service } = newAdvertiser()
   adverts.offer(service)
   port.run(10_000)
   t.strictSame(port.adverts, ['wsdouble', 'wl'])
 })
 
-t.test('adverts that are refused are sent again every second', async (t) => {
+t.test('retries rejected advertisements every second', async (t) => {
   const { port, adverts, service } = newAdvertiser()
   port.isOverloaded = true
   adverts.offer(service)
@@ -80,7 +80,7 @@ t.test('adverts that are refused are sent again every second', async (t) => {
   t.strictSame(port.adverts, ['wsdouble', 'wl'])
 })
 
-t.test('an advert that throws in a timer is sent again later', async (t) => {
+t.test('retries an advertisement that throws in a timer callback', async (t) => {
   for (const code of ['ERR_TOO_LARGE', 'ERR_STOPPED'] as const) {
     const { port, adverts, service } = newAdvertiser()
     port.isOverloaded = true
@@ -93,7 +93,7 @@ t.test('an advert that throws in a timer is sent again later', async (t) => {
   }
 })
 
-t.test('a refused offer is not sent after its withdrawal', async (t) => {
+t.test('does not retry a rejected advertisement after its service is withdrawn', async (t) => {
   const { port, adverts, service } = newAdvertiser()
   port.isOverloaded = true
   adverts.offer(service)
@@ -104,7 +104,7 @@ t.test('a refused offer is not sent after its withdrawal', async (t) => {
   t.strictSame(port.adverts, ['wl'])
 })
 
-t.test('the load is advertised without statistics that do not fit', async (t) => {
+t.test('advertises the load without statistics if both together are too large', async (t) => {
   const crew = await Crew.of(2)
   const name = 'n'.repeat(150)
   crew.work(1).serve(name, () => 1)
@@ -116,7 +116,7 @@ t.test('the load is advertised without statistics that do not fit', async (t) =>
   t.ok(crew.work(0).workers(name)[0]?.load === status)
 })
 
-t.test('a service whose offer is too large is not served', async (t) => {
+t.test('serve() throws and registers nothing if the advertisement is too large', async (t) => {
   const crew = await Crew.of(1)
   t.throws(() => crew.work(0).serve('a', () => 1, { version: 'v'.repeat(20_000) }), { code: 'ERR_TOO_LARGE' })
   t.strictSame(crew.work(0).workers('a'), [])

@@ -4,7 +4,7 @@ import { PayloadForm } from '../../../lib/work/wire/payload.js'
 
 const bytes = (n: number): Uint8Array => new Uint8Array(n)
 
-t.test('a key leads to the running call, then to its result; another input is detected', async (t) => {
+t.test('find() returns the running call, then its result, and detects a different input', async (t) => {
   const cache = new IdempotencyCache<string>()
   t.strictSame(cache.find('k', 'h', 0), { kind: 'new' })
   cache.start('k', 'h', 'call')
@@ -16,7 +16,7 @@ t.test('a key leads to the running call, then to its result; another input is de
   t.strictSame(cache.find('k', 'h', 0), { kind: 'done', result: bytes(1), form: PayloadForm.encoded })
 })
 
-t.test('a failed call is forgotten', async (t) => {
+t.test('a failed call is removed from the cache', async (t) => {
   const cache = new IdempotencyCache<string>()
   cache.start('f', 'h', 'call')
   cache.failed('f', 'another call')
@@ -33,7 +33,7 @@ t.test('a result is kept for ten minutes', async (t) => {
   t.equal(cache.find('k', 'other', 601_000).kind, 'new')
 })
 
-t.test('calls and bytes are bounded: the oldest results go first, running calls stay', async (t) => {
+t.test('evicts the oldest results at the count or size limit, but keeps running calls', async (t) => {
   const cache = new IdempotencyCache<string>()
   cache.start('running', 'h', 'call')
   for (let i = 0; i < 10_005; i++) {

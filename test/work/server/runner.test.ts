@@ -2,7 +2,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import t from 'tap'
 import { Crew } from '../fixtures/crew.js'
 
-t.test('a result arrives unchanged when a subscriber of its trace sets a key', async (t) => {
+t.test('a result arrives unchanged when a tracing channel subscriber sets a key', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('role', () => 'guest')
   await crew.sim.run(100)

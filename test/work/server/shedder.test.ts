@@ -40,7 +40,7 @@ async function worker(
 const successes = (calls: Watched<unknown>[]): number => calls.filter((it) => it.isSettled && !it.error).length
 
 for (const heeds of [true, false]) {
-  t.test(`a backlog ends after its cause (the handler heeds its signal: ${heeds})`, async (t) => {
+  t.test(`a backlog clears once the handler is fast again (handler honors its signal: ${heeds})`, async (t) => {
     let [isDown, isCached] = [true, false]
     const msOf = (): number => (isDown ? 1_500 : isCached ? 0 : 300)
     const { crew, load } = await worker(1, heeds, msOf, () => (isCached = !isDown))
@@ -57,7 +57,7 @@ for (const heeds of [true, false]) {
     )
   })
 
-  t.test(`a worker with twice its load keeps finishing calls (the handler heeds its signal: ${heeds})`, async (t) => {
+  t.test(`a worker keeps completing calls at twice its capacity (handler honors its signal: ${heeds})`, async (t) => {
     const { crew, load } = await worker(4, heeds, () => 200)
     await load(160, 25)
     const calls = await load(160, 25)
@@ -66,7 +66,7 @@ for (const heeds of [true, false]) {
   })
 }
 
-t.test('calls that expire together do not cost the others of their burst', async (t) => {
+t.test('calls that time out together do not cause the calls behind them to be shed', async (t) => {
   const { crew, call, load } = await worker(4, true, (ms) => ms)
   for (let i = 0; i < 4; i++) call(5_000)
   await crew.sim.run(200)
@@ -75,7 +75,7 @@ t.test('calls that expire together do not cost the others of their burst', async
   t.equal(successes(calls), 50)
 })
 
-t.test('two calls that hang cost no call that has most of its time left', async (t) => {
+t.test('two hanging calls do not cause calls with plenty of time left to be shed', async (t) => {
   const { crew, call, load } = await worker(1, true, (ms) => ms)
   for (const timeout of [1_000, 2_000]) call(90_000, timeout)
   await crew.sim.run(1_800)
@@ -90,7 +90,7 @@ for (const [hangsAt, burstAt, count, later] of [
   [10, 300, 100, 20],
   [600, 900, 700, 20],
 ] as const) {
-  t.test(`a burst of ${count} behind two calls that hang finishes whole, with ${later} calls after it`, async (t) => {
+  t.test(`a burst of ${count} calls behind two hanging calls succeeds, with ${later} calls after it`, async (t) => {
     const { crew, call, load } = await worker(1, true, (ms) => ms)
     await load(1, hangsAt, 90_000)
     await load(1, burstAt, 90_000)
@@ -107,7 +107,7 @@ for (const [expired, gapMs, answered] of [
   [30, 10, 10],
 ] as const) {
   t.test(
-    `after ${expired} stale calls have expired ${gapMs} ms apart, ${answered} of 10 stale calls begin`,
+    `after ${expired} stale calls time out ${gapMs} ms apart, ${answered} of 10 other stale calls run`,
     async (t) => {
       const { crew, call } = await worker(1, true, (ms) => ms)
       call(500)
@@ -122,7 +122,7 @@ for (const [expired, gapMs, answered] of [
   )
 }
 
-t.test('calls that end just before their deadline are late only if they were read after a blocked turn', async (t) => {
+t.test('calls that finish just before their deadline trigger shedding only after an event loop stall', async (t) => {
   const shedsAfter = (turnMs: number): boolean => {
     let [now, watch] = [0, (): void => undefined]
     const clock = { now: () => now, after: (_: number, run: () => void) => (watch = run), soon: () => undefined }
@@ -142,7 +142,7 @@ t.test('calls that end just before their deadline are late only if they were rea
   t.strictSame([shedsAfter(50), shedsAfter(150)], [false, true])
 })
 
-t.test('an overload that has ended costs no call of a later backlog', async (t) => {
+t.test('a past overload does not cause calls in a later backlog to be shed', async (t) => {
   const { crew, call, load } = await worker(1, true, (ms) => ms)
   await load(100, 25, 90_000)
   call(90_000, 10_000)
@@ -152,7 +152,7 @@ t.test('an overload that has ended costs no call of a later backlog', async (t) 
   t.equal(successes(calls), 20)
 })
 
-t.test('calls that always time out cost the quick calls between them nothing', async (t) => {
+t.test('calls that always time out do not cause the fast calls between them to be shed', async (t) => {
   const { crew, load } = await worker(4, true, (ms) => ms)
   const quick = []
   for (let i = 0; i < 100; i++) {
@@ -163,7 +163,7 @@ t.test('calls that always time out cost the quick calls between them nothing', a
   t.equal(successes(quick), quick.length)
 })
 
-t.test('all calls succeed again after an outage of a handler that waits and then computes', async (t) => {
+t.test('all calls succeed again after an outage in a handler that waits and then blocks', async (t) => {
   const crew = await Crew.of(2)
   const upAt = crew.sim.now() + 3_000
   crew.work(1).serve('quote', async () => {
@@ -179,7 +179,7 @@ t.test('all calls succeed again after an outage of a handler that waits and then
   t.equal(successes(calls.slice(200)), 200)
 })
 
-t.test('shedding skips no push and no stream, and keeps the order of a key', async (t) => {
+t.test('load shedding never drops pushes or streams, and preserves the order within a routing key', async (t) => {
   const begun: number[] = []
   const { crew, call } = await worker(1, true, (ms) => (ms < 100 && begun.push(ms), ms))
   call(500)
@@ -195,7 +195,7 @@ t.test('shedding skips no push and no stream, and keeps the order of a key', asy
   for (const { error } of shed) t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false })
 })
 
-t.test('a worker reports calls that time out in its queue, and no others', async (t) => {
+t.test('a worker reports overload only when calls time out in its queue', async (t) => {
   const { crew, call, load } = await worker(1, false, (ms) => ms)
   const { problems } = getPeerPort(crew.sim.peers[1]!)
   problems.isEnabled = true
@@ -208,7 +208,7 @@ t.test('a worker reports calls that time out in its queue, and no others', async
   t.match(problems.active, [{ kind: 'limit', cause: /"work" is overloaded/, remedy: /concurrency/ }])
 })
 
-t.test('a call with more time than the expired ones ever had is not shed', async (t) => {
+t.test('a call is not shed if it has a longer timeout than the calls that timed out', async (t) => {
   const { crew, call, load } = await worker(1, false, (ms) => ms)
   await load(100, 25, 1_100)
   const patient = [call(10, 4_000), call(10, 0)]
@@ -216,7 +216,7 @@ t.test('a call with more time than the expired ones ever had is not shed', async
   t.equal(successes(patient), 2)
 })
 
-t.test('handlers that only wait keep their concurrency while all their calls expire', async (t) => {
+t.test('non-blocking handlers are not throttled even when all their calls time out', async (t) => {
   const crew = await Crew.of(2)
   let begun = 0
   crew.work(1).serve('poll', () => (begun++, crew.sleep(1, 1_500)))
@@ -230,7 +230,7 @@ t.test('handlers that only wait keep their concurrency while all their calls exp
   t.equal(Math.max(...behind), 0)
 })
 
-long('the blocking methods of keys that open together let the event loop turn', async (t) => {
+long('yields to the event loop between blocking methods of entities that open concurrently', async (t) => {
   const peer = await new Telepathine(0).start().joined()
   t.teardown(() => peer.stop())
   let inTurn = 0

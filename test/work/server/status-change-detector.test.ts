@@ -10,7 +10,7 @@ function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
   return surprise.largestChange
 }
 
-t.test('a step counts by the usual steps of its status, whatever their scale and shape', async (t) => {
+t.test('scores a status change relative to its typical changes, regardless of scale and shape', async (t) => {
   for (const shape of [(n: number) => n, (n: number) => n * 1e-9, (n: number) => ['idle', { cpu: n }]]) {
     const noisy = (second: number): unknown => shape(10 + (second % 2) / 10)
     t.ok(surpriseOf(noisy, shape(10)) < 1.1)
@@ -19,7 +19,7 @@ t.test('a step counts by the usual steps of its status, whatever their scale and
   }
 })
 
-t.test('any change of a constant status is large, and none is no surprise', async (t) => {
+t.test('any change to a constant status scores Infinity, and an unchanged status scores 0', async (t) => {
   for (const [before, after] of [
     ['idle', 'busy'],
     [0, Infinity],

@@ -15,7 +15,7 @@ const message = /^"order" refused its input: input\.items\[1\]\["unit price"\]: 
 const data = { issues: [{ path: ['items', 1, 'unit price'], message: /number/ }] }
 
 for (const [library, input] of Object.entries(schemas)) {
-  t.test(`${library}: the handler gets what the schema makes of an input, and no invalid one`, async (t) => {
+  t.test(`${library}: the handler receives the parsed input and is not called for invalid input`, async (t) => {
     const crew = await Crew.of(2)
     const seen: unknown[] = []
     crew.work(0).serve('order', (order) => seen.push(order), { input })
@@ -31,7 +31,7 @@ for (const [library, input] of Object.entries(schemas)) {
   })
 }
 
-t.test('an invalid job is a dead letter at once, and runs when a later worker accepts it', async (t) => {
+t.test('an invalid job becomes a dead letter without retries, and can be retried with a new handler', async (t) => {
   const { crew } = await queuedCrew(2)
   let checks = 0
   const input = z.preprocess((value) => (checks++, value), schemas.zod)
@@ -47,7 +47,7 @@ t.test('an invalid job is a dead letter at once, and runs when a later worker ac
   t.equal(await crew.value(work.outcome(token)), 'done')
 })
 
-t.test('a schema may be asynchronous, and a call that has ended meanwhile does not begin', async (t) => {
+t.test('supports async schemas, and does not start a call that times out during validation', async (t) => {
   const crew = await Crew.of(2)
   const input = z.number().refine((n) => crew.sleep(0, 100).then(() => n > 0), 'must be positive')
   const begun: unknown[] = []
@@ -65,7 +65,7 @@ t.test('a schema may be asynchronous, and a call that has ended meanwhile does n
   t.strictSame(begun, [1])
 })
 
-t.test("errors of a schema, and refusals of a handler's own calls, are errors of the handler", async (t) => {
+t.test('a throwing schema or an invalid nested call is reported as ERR_HANDLER', async (t) => {
   const crew = await Crew.of(1)
   const work = crew.work(0)
   work.serve('order', () => 1, { input: schemas.zod })
@@ -75,7 +75,7 @@ t.test("errors of a schema, and refusals of a handler's own calls, are errors of
   t.match(await crew.error(work.request('broken', '{')), { code: 'ERR_HANDLER', cause: { name: 'SyntaxError' } })
 })
 
-t.test('the answer to a large invalid input is small', async (t) => {
+t.test('the error response for a large invalid input is small', async (t) => {
   const crew = await Crew.of(1)
   crew.work(0).serve('sum', () => 1, { input: v.record(v.string(), v.number()) })
   const input = Object.fromEntries(Array.from({ length: 500 }, (_, n) => [`${n} `.repeat(200), 'x'.repeat(500)]))
@@ -84,7 +84,7 @@ t.test('the answer to a large invalid input is small', async (t) => {
   t.ok(error.message.length + JSON.stringify(error.data).length < 5_000)
 })
 
-t.test('HTTP answers 400 with the path, and the option takes only a Standard Schema', async (t) => {
+t.test('HTTP responds with 400 and the issue path, and the input option requires a Standard Schema', async (t) => {
   const peer = await served(t)
   const work = new Dispatcher(peer)
   work.serve('order', () => 1, { input: schemas.zod })

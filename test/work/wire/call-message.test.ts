@@ -11,7 +11,7 @@ import {
 import { frameHead, messageHeadBytes, MessageKind, newMessage, readMessages } from '../../../lib/work/wire/frame.js'
 import { holds } from '../../fixtures/holds.js'
 
-t.test('a call reads as it was written, at each of its attempts', async (t) => {
+t.test('a call message survives an encode and decode round trip for any attempt number', async (t) => {
   const text = fc.string({ minLength: 1, maxLength: 40, unit: 'grapheme' })
   holds(
     fc.property(
@@ -47,7 +47,7 @@ t.test('a call reads as it was written, at each of its attempts', async (t) => {
   )
 })
 
-t.test('a trace context that is too long makes a call malformed', async (t) => {
+t.test('a call message with an oversized trace context is malformed', async (t) => {
   const read = (bytes: number): CallHead | undefined => {
     const message = callMessage(CallFlag.traced, Buffer.from('s'), undefined, undefined, new Uint8Array(bytes))
     return readCall(message, messageHeadBytes, message.length)
@@ -56,7 +56,7 @@ t.test('a trace context that is too long makes a call malformed', async (t) => {
   t.equal(read(maxTraceBytes + 1), undefined)
 })
 
-t.test('hostile bytes never throw, and the input begins within the message', async () => {
+t.test('decoding arbitrary bytes never throws or returns an input offset outside the message', async () => {
   holds(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       const head = readCall(Buffer.from(bytes), 0, bytes.length)
@@ -66,7 +66,7 @@ t.test('hostile bytes never throw, and the input begins within the message', asy
   )
 })
 
-t.test('a time limit beyond 32 bits is sent as none, so that the worker does not end the call early', async (t) => {
+t.test('a timeout that exceeds 32 bits is sent as no timeout, so the worker does not abort early', async (t) => {
   const message = callMessage(0, Buffer.from('a'), undefined, undefined)
   writeAttemptFields(message, 1, 1, 2 ** 32 + 5)
   t.equal(readCall(message, 8, message.length)?.budgetMs, 0)

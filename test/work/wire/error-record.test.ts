@@ -10,7 +10,7 @@ function sent(thrown: unknown, maxBytes = 1 << 20): RemoteError {
   return new RemoteError(readErrorRecord(decodeValue(bytes)), 'a:1')
 }
 
-t.test('a thrown object that is no error is described by its content', (t) => {
+t.test('a thrown value that is not an Error gets a message describing its contents', (t) => {
   t.match(sent({ status: 404, detail: 'nope' }), {
     name: 'Error',
     message: "{ status: 404, detail: 'nope' }",
@@ -23,7 +23,7 @@ t.test('a thrown object that is no error is described by its content', (t) => {
   t.end()
 })
 
-t.test('the stack of an error stays in the process, wherever the error is in the thrown value', (t) => {
+t.test('stack traces are not sent by default, however deeply the error is nested', (t) => {
   const error = new Error('no funds')
   const copy = { message: error.message, stack: error.stack }
   class WithForm extends Error {
@@ -85,7 +85,7 @@ t.test('the stack of an error stays in the process, wherever the error is in the
   t.end()
 })
 
-t.test('data and texts that only resemble a stack arrive unchanged', (t) => {
+t.test('data and strings that only resemble a stack trace arrive unchanged', (t) => {
   const message = 'we meet\n    at noon, or\n    at 10:30:00'
   const data = { message, stack: 'plates', when: new Date(5), bytes: Buffer.from('x'), sizes: new Map([[1, 2]]) }
   const arrived = sent(Object.assign(new Error(message), { data }))
@@ -93,7 +93,7 @@ t.test('data and texts that only resemble a stack arrive unchanged', (t) => {
   t.end()
 })
 
-t.test('texts with frames arrive as the handler wrote them', (t) => {
+t.test('strings written by the handler arrive unchanged even if they contain stack frames', (t) => {
   for (const text of ['booked twice\n    at gate 4, 10:30:00 UTC', 'Error: pasted\n    at total (/app/a.js:1:2)']) {
     const data = { text, [text]: new Set([text]), list: [new Map([[text, text]])] }
     const { stack } = new Error('copied')
@@ -110,7 +110,7 @@ t.test('texts with frames arrive as the handler wrote them', (t) => {
   t.end()
 })
 
-t.test('an error that causes itself is recorded once, and the number of causes is bounded', (t) => {
+t.test('a circular cause chain is recorded once, and the number of nested errors is limited', (t) => {
   const [one, two] = [new Error('one'), new Error('two')]
   one.cause = two
   two.cause = one
@@ -129,7 +129,7 @@ t.test('an error that causes itself is recorded once, and the number of causes i
   t.end()
 })
 
-t.test('data that is too large or cannot be encoded is left out of the record', (t) => {
+t.test('oversized or unencodable data is omitted from the error record', (t) => {
   const cause = Object.assign(new Error('inner'), { data: () => 1 })
   t.match(sent(new Error('outer', { cause })), { message: 'outer', cause: { message: 'inner', data: undefined } })
   const long = new Error('x'.repeat(5_000), { cause: new Error('y'.repeat(5_000)) })

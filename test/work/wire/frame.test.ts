@@ -17,7 +17,7 @@ import {
 } from '../../../lib/work/wire/frame.js'
 import { holds } from '../../fixtures/holds.js'
 
-t.test('a frame head names two incarnations; other bytes have no head', async (t) => {
+t.test('a frame header holds the sender and receiver incarnations, and invalid ones are rejected', async (t) => {
   t.strictSame(readFrameHead(frameHead(5, 0)), { sender: 5, receiver: 0 })
   for (const bad of [
     [],
@@ -30,12 +30,12 @@ t.test('a frame head names two incarnations; other bytes have no head', async (t
   }
 })
 
-t.test('an incarnation in 32 bits is never 0 and differs from the next', async (t) => {
+t.test('a 32-bit incarnation is never 0 and differs from the next one', async (t) => {
   t.ok(incarnation32(0) > 0 && incarnation32(2 ** 47) < 2 ** 32)
   t.not(incarnation32(1_700_000_000_000), incarnation32(1_700_000_000_001))
 })
 
-t.test('numbers and serials read as they were written', async (t) => {
+t.test('counts and serial numbers survive an encode and decode round trip', async (t) => {
   const count = countMessage(MessageKind.credit, 5, 2 ** 32 - 1)
   t.equal(readU32(count, messageHeadBytes), 2 ** 32 - 1)
   const refusal = rejectionMessage(1, { stamp: 2, inflight: 3 }, RejectionReason.busy, 1e12)
@@ -51,7 +51,7 @@ t.test('numbers and serials read as they were written', async (t) => {
   t.strictSame(serialsMessages(MessageKind.verifyRunning, []), [])
 })
 
-t.test('hostile bytes never throw, and each message ends within its frame', async () => {
+t.test('parsing arbitrary bytes never throws or yields a message that extends past the frame', async () => {
   holds(
     fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
       const bytes = Buffer.concat([frameHead(1, 1), tail])

@@ -31,7 +31,7 @@ async function calling() {
 }
 
 for (const days of [24, 26, 49, 50, 80, -1, -30]) {
-  t.test(`a peer calls and is called after a restart with a clock that differs by ${days} days`, async (t) => {
+  t.test(`calls work in both directions after a peer restarts with its clock shifted by ${days} days`, async (t) => {
     const { crew, stuck, restart } = await calling()
     crew.work(1).serve('back', () => 'back')
     const work = await restart(days * dayMs)
@@ -41,7 +41,7 @@ for (const days of [24, 26, 49, 50, 80, -1, -30]) {
   })
 }
 
-t.test('a late frame of a predecessor ends no call of its successor, whatever its age', async (t) => {
+t.test('a late frame from a previous incarnation, however old, does not fail calls to the new one', async (t) => {
   for (const days of [0, 30]) {
     const { crew, restart } = await calling()
     const late = frameHead(incarnation32(getPeerPort(crew.peer(0)).incarnation), 0)
@@ -53,7 +53,7 @@ t.test('a late frame of a predecessor ends no call of its successor, whatever it
   }
 })
 
-t.test('a simulated dispatcher waits for its callers as a real one does', async (t) => {
+t.test('a simulated dispatcher waits for its callers during shutdown, like a real one', async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve('name', () => 'worker')
   await crew.sim.run(100)
@@ -63,7 +63,7 @@ t.test('a simulated dispatcher waits for its callers as a real one does', async 
   t.ok(tookMs >= 400 && tookMs < 450, `${tookMs} ms: the stall, and 100 ms without calls`)
 })
 
-t.test('a stop waits for a stalled caller that counts as dead, for up to 5 s of its grace', async (t) => {
+t.test('shutdown waits up to 5 s of its grace period for a stalled caller that was declared dead', async (t) => {
   for (const [stallMs, grace, fromMs, toMs] of [
     [4_000, 30_000, 4_000, 4_200],
     [60_000, 30_000, 5_000, 5_200],
@@ -79,7 +79,7 @@ t.test('a stop waits for a stalled caller that counts as dead, for up to 5 s of 
   }
 })
 
-t.test('a stop loses no call of a stalled peer that has not called this worker before', async (t) => {
+t.test('shutdown loses no calls from a stalled peer that has never called this worker', async (t) => {
   const crew = await Crew.of(4)
   for (const at of [1, 3]) crew.work(at).serve('name', () => 'worker')
   await crew.sim.run(3_000)
@@ -90,31 +90,27 @@ t.test('a stop loses no call of a stalled peer that has not called this worker b
   t.equal((await crew.value(calls)).length, 8)
 })
 
-t.test(
-  'a stop loses no call of a caller that answers its probe, and stalls before it has the withdrawal',
-  async (t) => {
-    for (const stallMs of [300, 2_000]) {
-      const crew = await Crew.of(3)
-      for (const at of [1, 2]) crew.work(at).serve('name', () => 'worker')
-      await crew.sim.run(100)
-      const callBoth = () =>
-        Promise.all([1, 2].map(() => crew.work(0).request('name', null, { select: 'round-robin' })))
-      await crew.value(callBoth())
-      const calls = crew.watch(crew.sleep(0, 4_000 + stallMs + 100).then(callBoth))
-      crew.sim.pause(0, 4_000 + stallMs)
-      await crew.sim.run(4_000)
-      t.equal(crew.peer(1).livePeers().length, 1, 'the caller counts as dead, and so gets no broadcast')
-      const withdrawn = crew.work(1).stop()
-      const stopped = crew.watch(withdrawn.then(() => crew.peer(1).stop()))
-      await crew.sim.run(stallMs + 1)
-      crew.sim.pause(0, 2_000)
-      t.strictSame(await crew.value(calls), ['worker', 'worker'])
-      t.ok((await crew.settles(stopped)).tookMs < stallMs + 2_500, 'the wait ends when the caller has confirmed')
-    }
-  },
-)
+t.test('shutdown loses no calls if a caller responds to a probe but stalls before the withdrawal', async (t) => {
+  for (const stallMs of [300, 2_000]) {
+    const crew = await Crew.of(3)
+    for (const at of [1, 2]) crew.work(at).serve('name', () => 'worker')
+    await crew.sim.run(100)
+    const callBoth = () => Promise.all([1, 2].map(() => crew.work(0).request('name', null, { select: 'round-robin' })))
+    await crew.value(callBoth())
+    const calls = crew.watch(crew.sleep(0, 4_000 + stallMs + 100).then(callBoth))
+    crew.sim.pause(0, 4_000 + stallMs)
+    await crew.sim.run(4_000)
+    t.equal(crew.peer(1).livePeers().length, 1, 'the caller counts as dead, and so gets no broadcast')
+    const withdrawn = crew.work(1).stop()
+    const stopped = crew.watch(withdrawn.then(() => crew.peer(1).stop()))
+    await crew.sim.run(stallMs + 1)
+    crew.sim.pause(0, 2_000)
+    t.strictSame(await crew.value(calls), ['worker', 'worker'])
+    t.ok((await crew.settles(stopped)).tookMs < stallMs + 2_500, 'the wait ends when the caller has confirmed')
+  }
+})
 
-t.test('a dispatcher stops although its simulation is not run', async (t) => {
+t.test('stop() resolves even if the test does not advance the simulation', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('name', () => 'worker')
   await crew.sim.run(100)
@@ -122,7 +118,7 @@ t.test('a dispatcher stops although its simulation is not run', async (t) => {
   await t.resolves(crew.work(1).stop())
 })
 
-t.test('the wait for callers ends when the peer stops', async (t) => {
+t.test("stopping the peer cuts short the dispatcher's wait for its callers", async (t) => {
   for (const stallMs of [0, 500]) {
     const crew = await Crew.of(2)
     crew.work(1).serve('name', () => 'worker')
@@ -136,7 +132,7 @@ t.test('the wait for callers ends when the peer stops', async (t) => {
   }
 })
 
-t.test('a dispatcher that is created during a partition finds the workers on the other side afterward', async (t) => {
+t.test("a dispatcher created during a partition finds the other side's workers once it heals", async (t) => {
   const crew = await Crew.of(1)
   crew.work(0).serve('echo', (value) => value)
   const withdraw = crew.work(0).serve('old', () => undefined)

@@ -25,7 +25,7 @@ const summary = (value: Buffer): string => `${value.length} of ${value.at(-1)}`
 const sizes = [10, 400_000, 20, 30, 100_000]
 
 for (const [who, blocked] of Object.entries({ caller: 0, worker: 1 })) {
-  t.test(`calls of each kind outlast a connection that breaks while the ${who} blocks`, async (t) => {
+  t.test(`requests and streams survive a connection reset while the ${who} is stalled`, async (t) => {
     const crew = await Crew.of(2)
     const { sim } = crew
     const [caller, worker] = [crew.work(0), crew.work(1)]
@@ -62,7 +62,7 @@ for (const [who, blocked] of Object.entries({ caller: 0, worker: 1 })) {
   })
 }
 
-t.test('a call without a connection ends with the blocked process, its machine, or the bound', async (t) => {
+t.test('a call to a stalled, disconnected worker fails if it crashes or stays silent too long', async (t) => {
   for (const [silent, withinMs] of [
     [false, 5_000],
     [true, 8_000],
@@ -83,7 +83,7 @@ t.test('a call without a connection ends with the blocked process, its machine, 
   }
 })
 
-t.test('a worker repeats an answer only until the caller has confirmed it', async (t) => {
+t.test('a worker resends a response only until the caller has acknowledged it', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('it', () => 'answer')
   await crew.sim.run(100)
@@ -104,7 +104,7 @@ t.test('a worker repeats an answer only until the caller has confirmed it', asyn
   }
 })
 
-t.test('a repeated answer does not settle a call of the next dispatcher', async (t) => {
+t.test("a resent response does not settle a call made by the peer's next dispatcher", async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('echo', (ms: number) => crew.sleep(1, ms).then(() => ms))
   await crew.sim.run(100)
@@ -116,7 +116,7 @@ t.test('a repeated answer does not settle a call of the next dispatcher', async 
   t.equal(await crew.value(call), 500)
 })
 
-t.test('a call is not refused as lost ahead of its repeated result', async (t) => {
+t.test('a call is not reported as lost before its resent result arrives', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('it', () => 'answer')
   await crew.sim.run(100)

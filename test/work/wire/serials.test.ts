@@ -4,7 +4,7 @@ import { SerialTable } from '../../../lib/work/wire/serials.js'
 import { holds } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
 
-t.test('a serial table behaves as a map', async () => {
+t.test('a serial number table behaves like a Map', async () => {
   const [add, remove] = [fc.record({ add: fc.nat(500) }), fc.record({ remove: fc.nat(500) })]
   const step = fc.oneof(add, remove, fc.constant('next' as const))
   holds(
@@ -42,7 +42,7 @@ t.test('a serial table behaves as a map', async () => {
   )
 })
 
-t.test('colliding serials do not make the table grow without bound', async (t) => {
+t.test('colliding serial numbers do not make the table grow without bound', async (t) => {
   const serials = new SerialTable<{ serial: number }>()
   t.ok(serials.add({ serial: 0 }))
   t.notOk(serials.add({ serial: 2 ** 31 }))
@@ -50,6 +50,6 @@ t.test('colliding serials do not make the table grow without bound', async (t) =
   t.equal(serials.size, 2)
 })
 
-t.test('the serial after the last is 0', async (t) => {
+t.test('serial numbers wrap around to 0', async (t) => {
   t.equal(new SerialTable().next(2 ** 32 - 1), 0)
 })

@@ -60,7 +60,7 @@ for (const [what, ms, bytes, options] of [
   ['a long block', blockMs, 1, {}],
   ['large values in a closed cluster', blockMs, 3_000_000, { network: 'a secret that only this test knows' }],
 ] as const) {
-  t.test(`a request outlasts a proxy that resets its connection: ${what}`, async (t) => {
+  t.test(`a request survives a connection reset by a proxy: ${what}`, async (t) => {
     const { script, proxy, work, began } = await behindProxy(t, options)
     const call = work.request<Buffer>('block', [ms, bytes, Buffer.alloc(bytes)])
     await began()
@@ -70,7 +70,7 @@ for (const [what, ms, bytes, options] of [
   })
 }
 
-t.test('a stream that computes outlasts a proxy that resets its connection', async (t) => {
+t.test('a stream from a blocking generator survives a connection reset by a proxy', async (t) => {
   const { proxy, work, began } = await behindProxy(t)
   const stream = work.stream('values', 1_500)
   await began()
@@ -80,7 +80,7 @@ t.test('a stream that computes outlasts a proxy that resets its connection', asy
   t.strictSame(values, [1, 2, 3])
 })
 
-t.test('behind a proxy that accepts for a killed worker, a call is lost before its deadline', async (t) => {
+t.test('a call to a killed worker fails before its timeout even if a proxy still accepts connections', async (t) => {
   const { script, work, began } = await behindProxy(t)
   const call = work.request('block', [60_000, 1], { timeout: 60_000 })
   await began()
@@ -89,27 +89,27 @@ t.test('behind a proxy that accepts for a killed worker, a call is lost before i
   await t.rejects(work.request('block', [0, 1]), { code: 'ERR_NO_WORKER' })
 })
 
-t.test('a push resolves although its handler blocks at once', async (t) => {
+t.test('a push resolves even if its handler immediately blocks the event loop', async (t) => {
   const { work } = await pair(t, serves)
   await work.waitFor('block')
   await t.resolves(work.push('block', 60_000))
 })
 
-t.test('a request outlasts a block beyond the time limits of its connection', async (t) => {
+t.test('a request survives a handler that blocks for longer than the connection timeouts', async (t) => {
   const { work } = await pair(t, serves, { udp: false })
   await work.waitFor('block')
   t.equal(await work.request('block', 35_000, { timeout: 0 }), 'done')
 })
 
 for (const { version, commit } of [{ version: 'the sources', commit: undefined }, ...releases]) {
-  t.test(`a blocked worker of ${version} delivers its result`, async (t) => {
+  t.test(`a blocked worker running ${version} delivers its result`, async (t) => {
     const { work } = await pair(t, serves, {}, commit)
     await work.waitFor('block')
     t.equal(await work.request('block', blockMs), 'done')
     t.equal(await work.request('block', 0), 'done')
   })
 
-  t.test(`a blocked caller of ${version} gets its result`, async (t) => {
+  t.test(`a blocked caller running ${version} receives its result`, async (t) => {
     const calls = `
       const work = new Dispatcher(peer)
       await work.waitFor('large')
@@ -126,13 +126,13 @@ for (const { version, commit } of [{ version: 'the sources', commit: undefined }
   })
 }
 
-t.test('a gather gets the result of a blocked worker in a closed cluster', async (t) => {
+t.test('gather receives the result of a blocked worker in a cluster with a network key', async (t) => {
   const { work } = await pair(t, serves, { network: 'a secret that only this test knows' })
   await work.waitFor('block')
   t.strictSame([...(await work.gather('block', blockMs).result()).results.values()], ['done'])
 })
 
-t.test('an HTTP client gets the result, from another peer and from the blocked one', async (t) => {
+t.test("an HTTP client gets a blocked worker's result, directly or through another peer", async (t) => {
   const { peer, work } = await pair(t, serves, { http: true })
   await work.waitFor('block')
   for (const name of [peer.name, ...peer.livePeers()]) {
@@ -142,7 +142,7 @@ t.test('an HTTP client gets the result, from another peer and from the blocked o
   }
 })
 
-t.test('a job of a servent gets the answer of a blocked node', async (t) => {
+t.test('a servent job receives the response of a blocked node', async (t) => {
   const code = `
     const { Servent } = await import('${sourceOf('telepathine/servent')}')
     const servent = new Servent({ peer })
@@ -177,7 +177,7 @@ t.test('a mapper gets the result of a blocked agent', async (t) => {
   }
 })
 
-t.test('a worker that is killed while it blocks ends its calls', async (t) => {
+t.test('a call fails with ERR_PEER_LOST when its blocked worker is killed', async (t) => {
   const { peer, script, work } = await pair(t, serves)
   await work.waitFor('block')
   const call = work.request('block', 60_000)
