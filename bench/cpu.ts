@@ -101,7 +101,8 @@ for (const [name, { about, prepare }] of Object.entries(workloads)) {
       results[side].push(await measure(prepare, builds[side]))
     }
     log(
-      `${name}: ${baseline} ${results.released.at(-1)?.toFixed(2)} µs, sources ${results.present.at(-1)?.toFixed(2)} µs`,
+      `${name}: ${baseline} ${results.released.at(-1)?.toFixed(2)} µs, ` +
+        `sources ${results.present.at(-1)?.toFixed(2)} µs`,
     )
   }
   const ratios = results.present.map((present, round) => present / (results.released[round] ?? NaN))

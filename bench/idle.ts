@@ -97,7 +97,9 @@ if (args.runsPart('defaults')) {
       name: `on the wire, for each of ${count} idle peers`,
       unit: 'kB/s',
       ...columns('wire'),
-      note: `with headers and acknowledgements${hasOwnNetwork ? '' : '; an upper bound, as the whole machine is counted'}`,
+      note:
+        'with headers and acknowledgements' +
+        (hasOwnNetwork ? '' : '; an upper bound, as the whole machine is counted'),
     },
     { id: 'cpu', name: 'CPU of each', unit: '% of a core', ...columns('cpu') },
     { name: 'private memory of each process', unit: 'MB', ...columns('memory') },

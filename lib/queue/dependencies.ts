@@ -15,7 +15,8 @@ export function warnUnknownDependency(service: string, token: string, unknown: s
     reportLostMessages: 'predecessors',
     subject: `after ${service} ${unknown}`,
     cause:
-      `the after option of ${describeValue(service)} names the unknown job ${unknown}, which is treated as done for the ` +
+      `the after option of ${describeValue(service)} names the unknown job ${unknown}, ` +
+      'which is treated as done for the ' +
       `job ${token}`,
     remedy: 'name only jobs in this queue whose outcomes are newer than keep',
   })

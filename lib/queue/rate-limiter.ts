@@ -1,7 +1,7 @@
 /**
  * If a job starts late by up to this much, later jobs make up for the delay, because timers and transactions take time.
  */
-export const maxCatchUpMs = 50
+export const catchUpMs = 50
 /**
  * How far ahead a process may reserve a start time. A stored time beyond this must have come from an incorrect clock.
  */
@@ -57,6 +57,6 @@ export class RateLimiter {
   /** Returns the time to record for the next start. Idle time doesn't accumulate into a burst. */
   #effectiveStart(lastStart: number, perSecond: number, now: number): number {
     const nextStartAt = this.nextStartAt(lastStart, perSecond, now)
-    return nextStartAt >= now - maxCatchUpMs ? nextStartAt : Math.min(now, now - maxCatchUpMs + 1_000 / perSecond)
+    return nextStartAt >= now - catchUpMs ? nextStartAt : Math.min(now, now - catchUpMs + 1_000 / perSecond)
   }
 }

@@ -46,7 +46,9 @@ export const overload: Scenario = {
     while (cluster.nowMs < untilMs) {
       cluster.world.run(Math.min(sampleIntervalMs, untilMs - cluster.nowMs))
       stale.push(flood.staleness())
-      const words = `${sum(flood, acceptedCount)} accepted, ${sum(flood, slowedCount)} slowed, ${sum(flood, rejectedCount)} rejected`
+      const words =
+        `${sum(flood, acceptedCount)} accepted, ${sum(flood, slowedCount)} slowed, ` +
+        `${sum(flood, rejectedCount)} rejected`
       progress(`${Math.round((floodMs - untilMs + cluster.nowMs) / 1_000)} of ${seconds} s: ${words}`)
     }
     const { news, repair } = cluster.sent()

@@ -187,7 +187,8 @@ class FilmRenderer {
   #line({ sentMs, arrivedMs, tone, label }: Arrow, path: string): string {
     const fromMs = this.#timing.realAt(sentMs)
     const untilMs = arrivedMs === undefined ? fromMs + lostDatagramMs : this.#timing.realAt(arrivedMs)
-    return `<path d="${path}" stroke="${colors[tone]}"${this.#timeline.drawBetween(fromMs, untilMs, label !== undefined)}/>`
+    const animation = this.#timeline.drawBetween(fromMs, untilMs, label !== undefined)
+    return `<path d="${path}" stroke="${colors[tone]}"${animation}/>`
   }
 
   /** Draws one element for each state that a peer enters, which is shown until its next state. */
@@ -231,7 +232,8 @@ class FilmRenderer {
       const fromMs = captionsAtMs[i] as number
       const box = `x="${timesX - 66}" y="${y - 17}" width="${width - timesX + 56}" height="25" rx="5"`
       return [
-        `<rect ${box} fill="${colors.info}" fill-opacity=".16"${this.#timeline.showBetween(fromMs, captionsAtMs[i + 1])}/>`,
+        `<rect ${box} fill="${colors.info}" ` +
+          `fill-opacity=".16"${this.#timeline.showBetween(fromMs, captionsAtMs[i + 1])}/>`,
         `<g${this.#timeline.showBetween(fromMs)}>`,
         `<text class="soft" x="${timesX}" y="${y}" text-anchor="end" font-size="11">${formatTime(atMs)}</text>`,
         `<text class="ink" x="${textX}" y="${y}">${escapeXML(text)}</text></g>`,

@@ -44,7 +44,8 @@ export function Ring() {
   const all = peers.length - by('left')
   const bad = (['suspect', 'dead', 'left'] as const).filter((state) => by(state) > 0)
   const problems = peers.filter(({ state }) => state === 'dead' || state === 'suspect').map(({ key }) => short(key))
-  const summary = `${live} of ${all} peers alive${problems.length > 0 ? `; dead or suspect: ${formatList(problems, 5)}` : ''}`
+  const details = problems.length > 0 ? `; dead or suspect: ${formatList(problems, 5)}` : ''
+  const summary = `${live} of ${all} peers alive${details}`
   const labels = layOutLabels(named, dot).map((label) => ({ ...label, text: truncateLabel(short(label.peer.key)) }))
   const margin = Math.max(
     0,

@@ -89,7 +89,9 @@ export class Channel {
       connection.destroy()
       if (unflushedMessages === 0) continue
       const agent = `the agent of process ${pid} on channel ${this.name}`
-      const message = `up to ${unflushedMessages} messages were lost: ${agent} did not read them within ${closeTimeoutMs} ms of shutdown`
+      const message =
+        `up to ${unflushedMessages} messages were lost: ` +
+        `${agent} did not read them within ${closeTimeoutMs} ms of shutdown`
       this.#failed(reportLostMessages('ERR_TIMEOUT', unflushedMessages, message))
     }
   }

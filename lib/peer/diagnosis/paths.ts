@@ -147,7 +147,9 @@ export class PathCheck {
       {
         kind: 'udp',
         subject: '',
-        cause: `UDP is blocked: datagrams to ${formatShortList(mute.map(([peer]) => peer))} get no response, while TCP works`,
+        cause:
+          `UDP is blocked: datagrams to ${formatShortList(mute.map(([peer]) => peer))} get no response, ` +
+          'while TCP works',
         remedy: "open the peers' ports for UDP in both directions, or set udp: false on all peers",
       },
       conditionTtlMs,

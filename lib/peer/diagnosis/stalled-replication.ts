@@ -86,7 +86,9 @@ export class StalledReplicationCheck {
       {
         kind: 'tcp',
         subject: '',
-        cause: `heartbeats from ${formatShortList(peers)} arrive, but state and other large messages do not get through`,
+        cause:
+          `heartbeats from ${formatShortList(peers)} arrive, ` +
+          'but state and other large messages do not get through',
         remedy: peers.every(this.#lacksDescriptors)
           ? 'raise the file descriptor limit of the peer that reports EMFILE'
           : 'check that firewalls allow TCP in both directions, and that the MTU fits the path, as in a tunnel',

@@ -2,7 +2,7 @@ import { refSystemTimers } from '../../common/async/timers.js'
 import { deferred, raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { EngineRecords, JobControls } from '../engine.js'
-import { maxReserveAheadMs, RateLimiter, maxCatchUpMs } from '../rate-limiter.js'
+import { maxReserveAheadMs, RateLimiter, catchUpMs } from '../rate-limiter.js'
 import { getLastStart, rateRecordName, createRateRecord } from '../job-controls.js'
 import { Puller, type PullerDeps } from './puller.js'
 import { RecheckThrottle } from './recheck-throttle.js'
@@ -170,7 +170,7 @@ export class StreamConsumer {
 
   /** The maximum number of jobs that can wait for a permit in this consumer. */
   #maxPermitWaiters(): number {
-    return Math.ceil((this.#perSecond * maxCatchUpMs) / 1_000)
+    return Math.ceil((this.#perSecond * catchUpMs) / 1_000)
   }
 
   #pullLimit(): number {

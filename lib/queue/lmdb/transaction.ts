@@ -64,7 +64,8 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
   } catch (error) {
     if (typeof errorCodeOf(error) === 'number' || 'commitError' in Object(error)) throw error
     const message =
-      `this version of lmdb behaves unexpectedly (${errorMessage(error)}), so a queue in a directory blocks the event ` +
+      `this version of lmdb behaves unexpectedly (${errorMessage(error)}), ` +
+      'so a queue in a directory blocks the event ' +
       'loop while it writes: install lmdb 3.5.9'
     warnOnce('lmdb batches', message, 'ERR_QUEUE')
     return false

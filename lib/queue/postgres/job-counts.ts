@@ -11,7 +11,7 @@ import { type Hex, maxPriority, hexToString } from './wire.js'
 /** The limit on each count in the first round, and the factor by which that limit grows in each later round. */
 const limitGrowthFactor = 10
 /** Maximum number of jobs that a later round counts, across all job names. */
-const maxJobsPerRound = 100_000
+const maxScanned = 100_000
 
 /** The condition and column order of each index whose first column is `service`. */
 const indexes = {
@@ -29,7 +29,7 @@ export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
   let atLimit = [...tallies.values()].flatMap((tally) => states.map((state) => ({ tally, state })))
   for (let limit = limitGrowthFactor; ; limit *= limitGrowthFactor) {
     atLimit = atLimit.filter(({ tally, state }) => tally[state] === limit)
-    if (atLimit.length === 0 || atLimit.length * limit * limitGrowthFactor > maxJobsPerRound) break
+    if (atLimit.length === 0 || atLimit.length * limit * limitGrowthFactor > maxScanned) break
     const given = atLimit.map(({ tally, state }, at) => `(${at}, ${byteaLiteral(tally.service)}, '${state}')`)
     const cases = states.map((state) => `when '${state}' then ${countJobsSql(state, limit * limitGrowthFactor)}`)
     const query = `select json_build_array(at, case kind ${cases.join(' ')} end)
@@ -66,10 +66,10 @@ async function countFirstRound(sql: SqlClient): Promise<Map<Hex, Tally>> {
 /** Counts the held jobs. This is done separately because they aren't indexed by job name. */
 async function countHeld(sql: SqlClient, tallies: Map<Hex, Tally>): Promise<void> {
   const query = `select json_build_array(service, count(*))
-    from (select service from @.jobs where state = 'held' order by holder limit ${maxJobsPerRound}) held group by service`
+    from (select service from @.jobs where state = 'held' order by holder limit ${maxScanned}) held group by service`
   const rows = await selectJSON<[Hex, number]>(sql, 'survey', query)
   for (const [name, running] of rows) tallies.set(name, { ...(tallies.get(name) ?? emptyTally(name)), running })
-  if (rows.reduce((sum, [, running]) => sum + running, 0) < maxJobsPerRound) return
+  if (rows.reduce((sum, [, running]) => sum + running, 0) < maxScanned) return
   for (const { atLeast } of tallies.values()) atLeast.push('running')
 }
 

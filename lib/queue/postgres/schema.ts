@@ -57,6 +57,7 @@ const v1EntryPoints = `step evict peers stage has abort revive rules set_rule re
  * a job's lost workers.
  */
 const replacedV1EntryPoints = ['evict', 'put_blob', 'blob', 'revive']
+const otherV1EntryPoints = v1EntryPoints.filter((name) => !replacedV1EntryPoints.includes(name))
 
 const forwardersSql = (names: readonly string[], suffix = ''): string =>
   names
@@ -146,7 +147,7 @@ is_new := not exists(select from ${relations} and relname = 'format');
 earlier := array(select oid from ${relations} union all select oid from ${routines});
 ${changes.join('')}${functionsSql}${commitErrorFunction}${proceduresSql(entryPoints)}${legacyEntryPointsSql}
 ${forwardersSql(replacedV1EntryPoints)}
-if is_new then${forwardersSql(v1EntryPoints.filter((it) => !replacedV1EntryPoints.includes(it)))}${initialRowsSql}end if;
+if is_new then${forwardersSql(otherV1EntryPoints)}${initialRowsSql}end if;
 ${copyPrivilegesSql}end
 $migration$;
 `

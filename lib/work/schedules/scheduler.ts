@@ -317,7 +317,8 @@ export class Scheduler {
   async #restore(): Promise<void> {
     this.#store.resetChangeCursor()
     const cause =
-      `the queue has lost its data. This process is redefining its ${this.#localSchedules.size} schedules; jobs, pauses, ` +
+      `the queue has lost its data. This process is redefining its ${this.#localSchedules.size} ` +
+      'schedules; jobs, pauses, ' +
       'limits and the schedules of processes that have exited are lost'
     const remedy = 'keep the queue on storage that survives a restart'
     this.#deps.port.reporter.report({

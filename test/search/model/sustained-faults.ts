@@ -119,7 +119,8 @@ export class SustainedFaultModel implements SubModel {
       'healthyWrites',
       hasArrived,
       () =>
-        `${observer.label} lacks ${id} in ${space} of ${writer.label}, of up to ${bytes} bytes, after ${this.#formatAge(at)}`,
+        `${observer.label} lacks ${id} in ${space} of ${writer.label}, of up to ${bytes} bytes, ` +
+        `after ${this.#formatAge(at)}`,
     )
   }
 

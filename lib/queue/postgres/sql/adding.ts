@@ -1,7 +1,7 @@
 /** The SQL functions that add jobs. */
 import {
   maxResultBytes,
-  nowMsSql,
+  nowMs,
   defineEntryPoint,
   hasArg,
   defineHelper,
@@ -177,13 +177,13 @@ begin
   if ${hasArg('piece')} then return; end if;
   perform raise_serials#();
   if args->'jobs'->0->'id' is not null then
-    job.token := dedupe#(args->'jobs'->0, true, ${nowMsSql});
+    job.token := dedupe#(args->'jobs'->0, true, ${nowMs});
     -- no step would learn of the commit otherwise
     insert into nudges (id, token, made_by) values (nextval('serials'), job.token, txid_current());
     return next to_json(job.token);
     return;
   end if;
-  job := (parse#(args->'jobs', ${nowMsSql}))[1];
+  job := (parse#(args->'jobs', ${nowMs}))[1];
   if job.predecessors is not null then
     with fates as materialized (
       select other, coalesce((select 'staged' from inbox where token = other limit 1),

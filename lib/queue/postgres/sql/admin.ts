@@ -2,7 +2,7 @@
 import { quarantineRank } from '../../quarantine.js'
 import {
   maxResultBytes,
-  nowMsSql,
+  nowMs,
   maxScannedRows,
   defineEntryPoint,
   hasArg,
@@ -53,7 +53,7 @@ const abort = defineEntryPoint(
   'abort',
   `
 declare
-  now_ms bigint := ${nowMsSql};
+  now_ms bigint := ${nowMs};
   staged @.inbox[];
   job @.jobs;
 begin
@@ -97,7 +97,7 @@ begin
   perform restore#();
   staged := unstage_tokens#(array(select it->>'token' from unnest(chosen) it));
   if staged is not null then
-    return query select * from admit#(staged, '{}', true, ${nowMsSql});
+    return query select * from admit#(staged, '{}', true, ${nowMs});
     if exists(select from inbox where id = staged[1].id) then return; end if;
   end if;
   foreach given in array chosen loop
@@ -134,7 +134,7 @@ begin
     where token = any(array_append(array(select waiter::text from links where predecessor = args->>'token'
         order by waiter limit ${maxRows}), args->>'token'))
       and ${stateIn('ready')} and since is not null and expires is distinct from ${successorExpiryMs}
-    for update skip locked), true, ${nowMsSql});
+    for update skip locked), true, ${nowMs});
 end`,
 )
 
@@ -182,7 +182,7 @@ const emptyInbox = defineEntryPoint(
 declare
   staged @.inbox[] := (unstage#()).staged;
 begin
-  if cardinality(staged) > 0 then return query select * from admit#(staged, '{}', true, ${nowMsSql}); end if;
+  if cardinality(staged) > 0 then return query select * from admit#(staged, '{}', true, ${nowMs}); end if;
 end`,
 )
 
@@ -204,7 +204,7 @@ function pageEndHolderSql(previous: string): string {
  * Returns a CTE that selects the next jobs in a state's index, after the position in `from.<name>`. If that position is
  * missing, it selects nothing.
  */
-function countPageSql(name: string, filter: string, columns: string, types: readonly string[]): string {
+function pageSql(name: string, filter: string, columns: string, types: readonly string[]): string {
   const position = types.map((type, at) => `(from_all->'${name}'->>${at})::${type}`).join(', ')
   return `${name} as materialized (select ${columns} from ${filter} and (${columns}) > (${position})
     order by ${columns} limit most)`
@@ -227,9 +227,9 @@ declare
 begin
   ${emptyInboxForV1}
   return query with
-  ${countPageSql('ready', "jobs where state = 'ready'", 'service, rank, id', ['bytea', 'smallint', 'bigint'])},
-  ${countPageSql('later', "jobs where state in ('delayed', 'blocked')", 'service, due, id', ['bytea', 'bigint', 'bigint'])},
-  ${countPageSql('dead', "jobs where state = 'dead'", 'service, id', ['bytea', 'bigint'])},
+  ${pageSql('ready', "jobs where state = 'ready'", 'service, rank, id', ['bytea', 'smallint', 'bigint'])},
+  ${pageSql('later', "jobs where state in ('delayed', 'blocked')", 'service, due, id', ['bytea', 'bigint', 'bigint'])},
+  ${pageSql('dead', "jobs where state = 'dead'", 'service, id', ['bytea', 'bigint'])},
   staged as materialized (select id, service, (due is null and predecessors is null)::integer as is_ready from inbox
     where id > (from_all->>'inbox')::bigint order by id limit most),
   rest as (select jsonb_strip_nulls(jsonb_build_object(

@@ -5,7 +5,7 @@
  */
 import {
   maxResultBytes,
-  nowMsSql,
+  nowMs,
   defineEntryPoint,
   hasArg,
   defineHelper,
@@ -34,7 +34,7 @@ declare
   kept integer;
 begin
   if ${hasArg('piece')} then
-    insert into blobs values (${chunkIdSql("args->>'piece'")}, ${nowMsSql} + ${unfinishedUploadTtlMs}, payload)
+    insert into blobs values (${chunkIdSql("args->>'piece'")}, ${nowMs} + ${unfinishedUploadTtlMs}, payload)
     on conflict (id) do update set bytes = excluded.bytes;
     return;
   end if;
@@ -91,7 +91,7 @@ begin
     delete from blobs where id = args->>'id';
     perform expire_blob#(args->>'id');
   else
-    perform write_blob#(args->>'id', args, payload, ${nowMsSql} + (args->'keep')::bigint);
+    perform write_blob#(args->>'id', args, payload, ${nowMs} + (args->'keep')::bigint);
   end if;
 end`,
 )

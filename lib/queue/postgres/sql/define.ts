@@ -68,7 +68,7 @@ create function @.${signature.replace('(', '#(')} returns ${result} language plp
 }
 
 /** The SQL expression for the server's current Unix time, in ms. */
-export const nowMsSql = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
+export const nowMs = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
 
 /**
  * Returns an SQL condition on the state of a job that is looked up by token. Appending an empty string stops the

@@ -1,8 +1,8 @@
 /** The SQL functions that claim, hold and settle jobs. */
-import { maxCatchUpMs } from '../../rate-limiter.js'
+import { catchUpMs } from '../../rate-limiter.js'
 import { quarantineRank } from '../../quarantine.js'
 import { maxPriority } from '../wire.js'
-import { maxResultBytes, nowMsSql, maxScannedRows, defineHelper, stateIn, leaseMs, maxRows } from './define.js'
+import { maxResultBytes, nowMs, maxScannedRows, defineHelper, stateIn, leaseMs, maxRows } from './define.js'
 import { minRecheckMs } from './waits.js'
 
 /** Delay before retrying when another process has locked a rate limit's row. */
@@ -125,7 +125,7 @@ begin
       end if;
       gap := 1000 / rule.per_second;
       first_start := rule.last_start + gap;
-      if first_start < now_ms - ${maxCatchUpMs} then first_start := least(now_ms, now_ms - ${maxCatchUpMs} + gap); end if;
+      if first_start < now_ms - ${catchUpMs} then first_start := least(now_ms, now_ms - ${catchUpMs} + gap); end if;
       if first_start > now_ms then
         return next json_build_array('later', want.at, ceil(first_start - now_ms));
         continue;
@@ -280,7 +280,7 @@ begin
   return query select json_build_array('cancelled', token, id) from jobs
   where token = any(known) and ${stateIn('failed')} and holder is not null;
   if found then
-    update jobs set expires = ${nowMsSql} + ${leaseMs} where token = any(array(select token from jobs
+    update jobs set expires = ${nowMs} + ${leaseMs} where token = any(array(select token from jobs
       where token = any(known) and ${stateIn('failed')} and expires is not null for update skip locked));
   end if;
 end`,

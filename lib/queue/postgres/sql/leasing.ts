@@ -1,6 +1,6 @@
 /** The SQL functions that renew process leases and clean up after they end. */
 import { quarantineRank } from '../../quarantine.js'
-import { nowMsSql, defineEntryPoint, isHeldBy, stateIn, isPaged, leaseMs, nextPage, maxRows } from './define.js'
+import { nowMs, defineEntryPoint, isHeldBy, stateIn, isPaged, leaseMs, nextPage, maxRows } from './define.js'
 
 /**
  * Returns the SQL that creates or extends a lease from the JSON expression `args`. If that has no `peers`, the stored
@@ -8,7 +8,7 @@ import { nowMsSql, defineEntryPoint, isHeldBy, stateIn, isPaged, leaseMs, nextPa
  */
 export function renewLeaseSql(args: string): string {
   return `insert into @.processes as old (id, peers, expires)
-  values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${nowMsSql} + ${leaseMs})
+  values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${nowMs} + ${leaseMs})
   on conflict (id) do update
   set expires = excluded.expires, peers = case when ${args}->'peers' is null then old.peers else excluded.peers end`
 }
@@ -43,7 +43,7 @@ declare
   requests bigint[];
 begin
   perform from fences where process = gone for update;
-  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${nowMsSql});
+  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${nowMs});
   if not found and exists(select from processes where id = gone) then return; end if;
   held := array(select token from jobs where ${isHeldBy('gone')} and state = 'held' limit most);
   select coalesce(array_agg(token), '{}'), array_agg(id) filter (where is_lost),
@@ -82,7 +82,7 @@ const peers = defineEntryPoint(
   'peers',
   `
 begin
-  return query select to_json(peer) from processes, unnest(peers) peer where expires > ${nowMsSql} group by peer;
+  return query select to_json(peer) from processes, unnest(peers) peer where expires > ${nowMs} group by peer;
 end`,
 )
 

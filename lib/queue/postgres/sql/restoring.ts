@@ -3,7 +3,7 @@
  * its rows.
  */
 import { currentFormat } from '../../../common/disk/stored.js'
-import { nowMsSql, defineHelper } from './define.js'
+import { nowMs, defineHelper } from './define.js'
 
 const { format, release } = currentFormat('database')
 
@@ -21,7 +21,7 @@ const sequenceJump = 2 ** 40
 export const initialRowsSql = `
 insert into @.format select ${format}, '${release}' where not exists(select from @.format) on conflict do nothing;
 insert into @.counters
-select * from (values ('lock token', 0), ('removed records', ${nowMsSql}), ('sweep', 0)) it(name, value)
+select * from (values ('lock token', 0), ('removed records', ${nowMs}), ('sweep', 0)) it(name, value)
 where name not in (select name from @.counters) on conflict do nothing;
 `
 

@@ -1,5 +1,5 @@
 /** The SQL functions for values and records. */
-import { maxResultBytes, nowMsSql, maxScannedRows, defineEntryPoint, isPaged, nextPage, maxRows } from './define.js'
+import { maxResultBytes, nowMs, maxScannedRows, defineEntryPoint, isPaged, nextPage, maxRows } from './define.js'
 
 /**
  * Takes a list of groups and keys, and returns the revision and bytes of each, until the result size limit is reached.
@@ -75,7 +75,7 @@ begin
       where grp = given.grp and key = given.key and revision = given.revision returning revision into next_revision;
       continue when not found;
     end if;
-    if given.jobs is not null then insert into inbox select * from unnest(parse#(given.jobs, ${nowMsSql})); end if;
+    if given.jobs is not null then insert into inbox select * from unnest(parse#(given.jobs, ${nowMs})); end if;
     return next json_build_array(given.at, next_revision);
   end loop;
   if removed_records > 0 then

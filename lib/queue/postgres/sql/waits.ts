@@ -211,7 +211,7 @@ begin
 end`,
 )
 
-const isPendingLink = `predecessor = job.token
+const isPending = `predecessor = job.token
           and waiter between waiters[1] and waiters[cardinality(waiters)] and not is_failed`
 
 /**
@@ -249,10 +249,10 @@ begin
       continue when cardinality(waiters) = 0;
       room := room - cardinality(waiters);
       if job.state = 'done' then
-        with it as (delete from links where ${isPendingLink} returning waiter) select array_agg(waiter) into told from it;
+        with it as (delete from links where ${isPending} returning waiter) select array_agg(waiter) into told from it;
         relieved := relieved || told;
       else
-        with it as (update links set is_failed = true where ${isPendingLink} returning waiter)
+        with it as (update links set is_failed = true where ${isPending} returning waiter)
         select array_agg(waiter) into told from it;
         doomed := doomed || told;
       end if;
