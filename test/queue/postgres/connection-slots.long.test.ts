@@ -204,7 +204,10 @@ t.test('while the server stays up', options, async (t) => {
         await sql(url, 'revoke select on pg_proc from public')
       }
     })
-    t.match({ warnings, count: warnings.length }, { warnings: [/not read pg_stat_activity, pg_settings/], count: 1 })
+    t.match(
+      { warnings, count: warnings.length },
+      { warnings: [/not allowed to read pg_stat_activity, pg_settings/], count: 1 },
+    )
   })
 
   await t.test('a pipelined connection closes without waiting for a pending response', async (t) => {
