@@ -80,7 +80,9 @@ export class GapDetector {
   readonly #tables: TableReplication
   /** The pending mismatches by partner name. Limited to `maxExchanges` entries. */
   readonly #mismatches = new Map<string, Mismatch>()
-  /** Counts mismatches with unknown peers since the last periodic exchange. Those beyond `maxUnknownPeers` are ignored. */
+  /**
+   * Counts mismatches with unknown peers since the last periodic exchange. Those beyond `maxUnknownPeers` are ignored.
+   */
   #unknownPeerCount = 0
   #nextRepair = 0
   #repairIntervalMs = minRepairIntervalMs

@@ -151,7 +151,8 @@ export class KeyIndex implements NumberedRows {
   }
 
   /**
-   * Finds or adds a key, and returns its row. A new key is appended, and must not be longer than {@link maxWireKeyBytes}.
+   * Finds or adds a key, and returns its row. A new key is appended, and must not be longer than {@link
+   * maxWireKeyBytes}.
    */
   add(key: string): number {
     const found = this.find(key)

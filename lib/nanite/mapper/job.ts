@@ -48,7 +48,9 @@ export class Job<T = unknown> {
   readonly type: string
   /** The identities of the agents whose responses are still pending. */
   readonly targets: string[] = []
-  /** The results, keyed by agent identity. If an action threw, its result is `DispatchCheck Error: ` plus the message. */
+  /**
+   * The results, keyed by agent identity. If an action threw, its result is `DispatchCheck Error: ` plus the message.
+   */
   readonly results: Record<string, T> = {}
   /** The errors thrown by the action, keyed by agent identity. */
   readonly errors: Record<string, Error> = {}

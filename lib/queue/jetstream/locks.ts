@@ -56,10 +56,10 @@ interface LockSnapshot {
  * Stores each lock as the last message on a subject. A message is valid only if it directly follows the last one its
  * process saw, so when several processes compete for a lock, one wins.
  *
- * The holder replaces its message every `renewIntervalMs`. Others can take over when that message is `leaseMs` old, measured by
- * the server's clock or from when they first saw it. The holder measures from when it sent the message, which was
- * earlier, so it gives up first. No clock is compared with another. Because the server's clock may have jumped, that
- * clock alone can't expire the lock of a holder that still responds.
+ * The holder replaces its message every `renewIntervalMs`. Others can take over when that message is `leaseMs` old,
+ * measured by the server's clock or from when they first saw it. The holder measures from when it sent the message,
+ * which was earlier, so it gives up first. No clock is compared with another. Because the server's clock may have
+ * jumped, that clock alone can't expire the lock of a holder that still responds.
  */
 export class StreamLocks {
   readonly #nc: NatsConnection

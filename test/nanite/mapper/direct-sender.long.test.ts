@@ -1,5 +1,6 @@
 /**
- * Usage: `direct-sender.long.test.ts [seed] [rounds]`. A seed reproduces the faults and their order, but not their timing.
+ * Usage: `direct-sender.long.test.ts [seed] [rounds]`. A seed reproduces the faults and their order, but not their
+ * timing.
  */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'

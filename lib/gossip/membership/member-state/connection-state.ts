@@ -21,8 +21,8 @@ export class ConnectionState {
   blockingSince = Infinity
   /**
    * The send backlog at the host's last report, plus the bytes sent since. The transport reports a drained connection
-   * only after the backlog has reached half of `highWaterMarkBytes`, so a lower value can stay here indefinitely although
-   * the connection is idle. That's why callers only get the three comparisons below.
+   * only after the backlog has reached half of `highWaterMarkBytes`, so a lower value can stay here indefinitely
+   * although the connection is idle. That's why callers only get the three comparisons below.
    */
   #lastKnownBacklogBytes = 0
 
