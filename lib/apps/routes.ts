@@ -85,7 +85,7 @@ export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => 
       method: 'POST',
       path: '/deploy',
       writes: true,
-      summary: `Uploads code (${deploymentMediaType}): the signed manifest as one line of JSON, followed by the archive.`,
+      summary: `Uploads code (${deploymentMediaType}): the signed manifest as a JSON line, followed by the archive.`,
       requestBody: { type: deploymentMediaType, schema: { type: 'string' } },
       responses: { 201: {} },
       handler: (exchange) => deploy(host, exchange),

@@ -108,7 +108,8 @@ export function createRateRecord(service: string, current: EngineRecord | undefi
 function encodeRecord(name: string, current: EngineRecord | undefined, fields: readonly unknown[]): EngineRecord {
   const bytes = new Uint8Array(packr.pack([version, ...fields]))
   if (bytes.length <= maxRecordBytes) return { name, revision: current?.revision ?? 0, bytes }
-  const message = `the names of all ${name.slice(1)} must fit in ${maxRecordBytes} bytes, got ${bytes.length}: remove some`
+  const kind = name.slice(1)
+  const message = `the names of all ${kind} must fit in ${maxRecordBytes} bytes, got ${bytes.length}: remove some`
   throw new TelepathineError('ERR_TOO_LARGE', message)
 }
 

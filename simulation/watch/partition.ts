@@ -157,7 +157,8 @@ class RecordedPartition {
   #onRevived(index: number, other: number, carrier: TappedMessage | undefined): void {
     if (this.#healedMs === undefined) return
     if (carrier !== undefined) {
-      const text = `Peer ${carrier.from}'s ${messageLabel(carrier)} gets through: peer ${index} sees that ${other} is alive.`
+      const label = messageLabel(carrier)
+      const text = `Peer ${carrier.from}'s ${label} gets through: peer ${index} sees that ${other} is alive.`
       if (this.#builder.addCaption('revived', text, [index, other]))
         this.#builder.draw(carrier, 'info', messageLabel(carrier))
     }

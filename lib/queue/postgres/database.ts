@@ -16,7 +16,8 @@ const bytesPerTimeoutMs = 1_000
 const deadlock = '40P01'
 const serializationFailure = '40001'
 /** The idle timeout releases the row locks of a process that stalls before its commit. */
-const beginSql = `begin isolation level read committed; set local idle_in_transaction_session_timeout = ${statementTimeoutMs}`
+const idleTimeoutSql = `set local idle_in_transaction_session_timeout = ${statementTimeoutMs}`
+const beginSql = `begin isolation level read committed; ${idleTimeoutSql}`
 
 /** The SQL functions that make no user-visible changes. `empty_inbox` only moves jobs that are already stored. */
 const readOnlyFunctions = new Set(

@@ -87,6 +87,7 @@ async function checkFormat(query: Query, schema: string): Promise<boolean> {
 
 function schemaCreationError(name: string, cause: unknown): TelepathineError {
   const remedy = `have the database owner run the SQL that "telepathine sql ${name}" prints`
-  const message = `PostgreSQL: the schema ${quotedSchemaName(name)} cannot be created (${errorMessage(cause)}): ${remedy}`
+  const schema = quotedSchemaName(name)
+  const message = `PostgreSQL: the schema ${schema} cannot be created (${errorMessage(cause)}): ${remedy}`
   return new TelepathineError('ERR_QUEUE', message, { cause })
 }

@@ -121,7 +121,8 @@ export class JobProducer {
     const { isInTransaction, unknown, token = job.token } = await transactions.add(client, added, blob)
     if (!isInTransaction) {
       const remedy = 'pass the connection that ran BEGIN, not a pool'
-      const cause = `the client for ${describeValue(service)} is not in a transaction, so a rollback cannot remove the job`
+      const name = describeValue(service)
+      const cause = `the client for ${name} is not in a transaction, so a rollback cannot remove the job`
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
     // The job has already been added, so a failure in this check must not cause `enqueue` to fail.
