@@ -23,7 +23,7 @@ t.test('each known issue has a regression plan', async (t) => {
 
 for (const name of kept) {
   t.test(
-    `the bug ${name} ${name in openFaults ? 'is still there, and its switch avoids it' : 'stays mended'}`,
+    `the bug ${name} ${name in knownIssues ? 'still occurs, and its switch avoids it' : 'stays fixed'}`,
     async (t) => {
       t.strictSame(await broken(name, switchesFor(false)), [])
       if (!(name in knownIssues)) return

@@ -33,7 +33,7 @@ t.test('in self-check mode, a writer overwrites borrowed bytes on the next lend(
 for (const isOn of [false, true]) {
   for (const maxScratchBytes of [1_024, 8_192, 1 << 20]) {
     t.test(
-      `owned bytes stay valid (self-checks: ${isOn}, scratch buffer limit: ${scratchBytesMax} bytes)`,
+      `owned bytes stay valid (self-checks: ${isOn}, scratch buffer limit: ${maxScratchBytes} bytes)`,
       async (t) => {
         tune(t, isOn, { maxScratchBytes })
         const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
