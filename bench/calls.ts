@@ -13,14 +13,14 @@ import { quantile, type LoadResult } from './lib/load-generator.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { runInterleaved, type Contender, type Starters, type RoundResults } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { startNats, startRedis, type Server } from './lib/servers.js'
 import { sleep } from './lib/time.js'
 
 const args = readArguments(['speed', 'slow', 'killed', 'large', 'memory'])
 const repetitions = args.repetitions ?? 5
-const floodMs = args.quick ? 300 : 1_000
+const loadDurationMs = args.quick ? 300 : 1_000
 
 interface Caller {
   call(command: 'flood', inflight: number, ms: number): Promise<LoadResult>
@@ -29,13 +29,13 @@ interface Caller {
 /** Calls per second at a concurrency of 1, 64 and 256, and latency in milliseconds at a concurrency of 1. */
 type Metric = 'at1' | 'at64' | 'at256' | 'p50' | 'p99'
 
-function contender(caller: Caller, ...others: Pick<Caller, 'end'>[]): Contender<Metric> {
+function createContender(caller: Caller, ...others: Pick<Caller, 'end'>[]): Contender<Metric> {
   return { measure: () => measure(caller), processes: [caller, ...others] }
 }
 
 async function measure(caller: Caller): Promise<RoundResults<Metric>> {
   const run = async (inflight: number): Promise<LoadResult> => {
-    const done = await caller.call('flood', inflight, floodMs)
+    const done = await caller.call('flood', inflight, loadDurationMs)
     if (Object.keys(done.failures).length > 0) throw new Error(`calls failed: ${JSON.stringify(done.failures)}`)
     return done
   }
@@ -64,7 +64,7 @@ async function startMoleculer(transport: MoleculerTransport, ...servers: Server[
   await Promise.all([worker, caller].map((child) => child.call('load')))
   await Promise.all([worker.call('start', [0], transport), caller.call('start', [1], transport)])
   await caller.call('waitForEcho')
-  return contender(caller, worker, ...servers)
+  return createContender(caller, worker, ...servers)
 }
 
 async function startBroker(kind: 'nats' | 'bullmq'): Promise<Contender<Metric>> {
@@ -73,11 +73,11 @@ async function startBroker(kind: 'nats' | 'bullmq'): Promise<Contender<Metric>> 
   const caller = await spawnChild<BrokerCallsCommands>('broker-calls')
   await worker.call(kind, server.port, true)
   await caller.call(kind, server.port, false)
-  return contender(caller, worker, server)
+  return createContender(caller, worker, server)
 }
 
 const starters: Starters<Metric> = {
-  ours: async () => contender(...((await startCluster([0])) as [Child<CallsCommands>, Child<CallsCommands>])),
+  ours: async () => createContender(...((await startCluster([0])) as [Child<CallsCommands>, Child<CallsCommands>])),
   moleculerTcp: async () => startMoleculer({ tcp: await freePorts(2) }),
   moleculerNats: async () => {
     const server = await startNats()
@@ -88,7 +88,7 @@ const starters: Starters<Metric> = {
 }
 
 /** Measures p99 latency at 70% load with four workers, one of which is five times slower than the others. */
-async function measureSlow(select: 'p2c' | 'random'): Promise<number[]> {
+async function measureSlowWorker(select: 'p2c' | 'random'): Promise<number[]> {
   const p99: number[] = []
   for (let i = 0; i < Math.min(3, repetitions); i++) {
     const all = await startCluster([20, 20, 20, 100], 4)
@@ -127,7 +127,7 @@ interface LargeCallResult {
   isSame: boolean
 }
 
-async function measureLarge(): Promise<LargeCallResult[]> {
+async function measureLargePayload(): Promise<LargeCallResult[]> {
   const all = await startCluster([0])
   const results: LargeCallResult[] = []
   for (let i = 0; i < repetitions; i++) results.push(await (all[0] as Child<CallsCommands>).call('large', 50e6, 1_000))
@@ -150,11 +150,11 @@ async function measureMemory(): Promise<number[]> {
   return results
 }
 
-const figures: Figure[] = []
+const metricResults: MetricResult[] = []
 if (args.runsPart('speed')) {
   const columns = await runInterleaved(args, starters, { rounds: args.repetitions ?? 7, warmUps: 1 })
   const rate = { unit: '1/s', better: 'more' } as const
-  figures.push(
+  metricResults.push(
     { id: 'at1', name: 'calls of 100 bytes, one at a time', ...rate, ...columns('at1') },
     { id: 'at64', name: 'calls of 100 bytes, 64 at a time', ...rate, ...columns('at64') },
     { name: 'calls of 100 bytes, 256 at a time', ...rate, ...columns('at256') },
@@ -164,32 +164,32 @@ if (args.runsPart('speed')) {
 }
 const shouldRun = (part: string): boolean => args.runsPart(part) && args.includesSystem('ours')
 if (shouldRun('slow')) {
-  figures.push(
+  metricResults.push(
     {
       name: 'p99, one of four workers five times slower, 70 % load',
       unit: 'ms',
-      ours: summarize(await measureSlow('p2c')),
+      ours: summarize(await measureSlowWorker('p2c')),
     },
-    { name: 'the same with select: random', unit: 'ms', ours: summarize(await measureSlow('random')) },
+    { name: 'the same with select: random', unit: 'ms', ours: summarize(await measureSlowWorker('random')) },
   )
 }
 if (shouldRun('killed')) {
   const { failures, slowest } = await measureKill()
-  figures.push(
+  metricResults.push(
     { name: 'failures, one of four workers killed, idempotent', unit: 'count', ours: summarize(failures) },
     { name: 'the slowest of 1,000 calls a second meanwhile', unit: 'ms', ours: summarize(slowest) },
   )
 }
 if (shouldRun('large')) {
-  const large = await measureLarge()
-  figures.push(
+  const large = await measureLargePayload()
+  metricResults.push(
     { name: '50 MB there and back', unit: 'ms', ours: summarize(large.map(({ ms }) => ms)) },
     { name: 'p99 of 1,000 small calls a second meanwhile', unit: 'ms', ours: summarize(large.map(({ p99 }) => p99)) },
   )
 }
 if (shouldRun('memory')) {
   const name = 'memory of each of 10,000 calls under way, caller'
-  figures.push({ name, unit: 'bytes', ours: summarize(await measureMemory()) })
+  metricResults.push({ name, unit: 'bytes', ours: summarize(await measureMemory()) })
 }
-report('calls', figures, args)
+report('calls', metricResults, args)
 process.exit()

@@ -12,7 +12,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ChannelsCommands } from './children/channels.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { readArguments, report, log, type Figure } from './lib/report.js'
+import { readArguments, report, log, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { until } from './lib/time.js'
 
@@ -35,13 +35,13 @@ interface ThroughputResult {
 async function measureThroughput(
   server: Process,
   listener: Process,
-  say: () => Promise<{ startedAt: number }>,
+  publish: () => Promise<{ startedAt: number }>,
 ): Promise<ThroughputResult> {
   const result: ThroughputResult = { rates: [], serverCpuUs: [], errors: 0 }
   for (let i = 0; i < repetitions; i++) {
     await listener.call('clear')
     const { cpuMs } = await server.call('received')
-    const { startedAt } = await say()
+    const { startedAt } = await publish()
     await until('all arrives', async () => (await listener.call('received')).count >= count, 60_000)
     const { last, outOfOrder, count: received } = await listener.call('received')
     result.rates.push((count / (last - startedAt)) * 1_000)
@@ -77,7 +77,7 @@ async function ours(): Promise<ThroughputResult & { reconnectMs: number[] }> {
 
 const measured = await ours()
 rmSync(dir, { recursive: true, force: true })
-const figures: Figure[] = [
+const results: MetricResult[] = [
   {
     name: 'agent to agent, from channel to channel',
     unit: '/s',
@@ -102,5 +102,5 @@ const figures: Figure[] = [
   },
 ]
 
-report('channels', figures, args)
+report('channels', results, args)
 process.exit()

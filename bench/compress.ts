@@ -17,9 +17,9 @@ import { endAll, spawnChildren, type Child } from './lib/child.js'
 import { compareOption } from './lib/compare-option.js'
 import { installedManifests, randomEntries, repeatToSize } from './lib/data-sets.js'
 import { saveEntries } from './lib/entries.js'
-import { overLink } from './lib/linked-pair.js'
+import { runOverThrottledLink } from './lib/linked-pair.js'
 import { hosts, startNetwork, type ThrottledLink } from './lib/throttled-link.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { sleep } from './lib/time.js'
 
 type Peer = Child<CompressCommands>
@@ -34,32 +34,38 @@ const parts = {
   'random-loopback': { entries: randomEntries, size: 5e6, compare: compareOnLoopback },
 }
 const args = readArguments(Object.keys(parts))
-const chosen = Object.entries(parts).filter(([part]) => args.runsPart(part))
-if (chosen.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
+const selectedParts = Object.entries(parts).filter(([part]) => args.runsPart(part))
+if (selectedParts.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
 
 /** Lets the source finish the background work from its writes, which would otherwise inflate its CPU time. */
 const settleMs = args.quick ? 100 : 1_000
 const loopback = ['127.0.0.1', '127.0.0.1'] as const
 
-async function sync(source: Peer, joiner: Peer, addresses: readonly [string, string], file: string, compress: boolean) {
-  const seed = await source.call('hold', addresses[0], file, compress)
+async function measureInitialSync(
+  donor: Peer,
+  joiner: Peer,
+  addresses: readonly [string, string],
+  file: string,
+  compress: boolean,
+) {
+  const seed = await donor.call('hold', addresses[0], file, compress)
   await sleep(settleMs)
-  const cpuBefore = await source.call('cpuMs')
+  const cpuBefore = await donor.call('cpuMs')
   const joined = await joiner.call('join', addresses[1], seed, compress)
-  const sourceCpuMs = (await source.call('cpuMs')) - cpuBefore
+  const sourceCpuMs = (await donor.call('cpuMs')) - cpuBefore
   await joiner.call('verify', file, joined.size)
   return { ...joined, sourceCpuMs }
 }
 
-function compareOnLink(part: string, file: string): Promise<Figure[]> {
+function compareOnLink(part: string, file: string): Promise<MetricResult[]> {
   const toResult = (time: number, link: ThrottledLink) => ({ time, 'traffic to the receiver': link.deliveredBytes() })
   const measure = (compress: boolean) =>
-    overLink('compress', async (source: Peer, joiner: Peer, link) => {
-      const { ms } = await sync(source, joiner, hosts, file, compress)
+    runOverThrottledLink('compress', async (donor: Peer, joiner: Peer, link) => {
+      const { ms } = await measureInitialSync(donor, joiner, hosts, file, compress)
       return toResult(ms, link)
     })
   const stream = (brotli: boolean) => () =>
-    overLink('json-stream', async (sender: Stream, receiver: Stream, link) => {
+    runOverThrottledLink('json-stream', async (sender: Stream, receiver: Stream, link) => {
       await sender.call('listen', hosts[0], file, brotli)
       const ms = await receiver.call('download', hosts[0], brotli)
       await receiver.call('verify', file)
@@ -71,11 +77,11 @@ function compareOnLink(part: string, file: string): Promise<Figure[]> {
   return compareOption({ includesSystem: () => true }, { part, units, rounds: args.repetitions ?? 5, measure, rivals })
 }
 
-function compareOnLoopback(part: string, file: string, megabytes: number): Promise<Figure[]> {
+function compareOnLoopback(part: string, file: string, megabytes: number): Promise<MetricResult[]> {
   async function measure(compress: boolean) {
     const pair = (await spawnChildren<CompressCommands>(2, 'compress')) as [Peer, Peer]
-    const { ms, cpuMs, sourceCpuMs, received } = await sync(...pair, loopback, file, compress).finally(() =>
-      endAll(pair),
+    const { ms, cpuMs, sourceCpuMs, received } = await measureInitialSync(...pair, loopback, file, compress).finally(
+      () => endAll(pair),
     )
     return {
       time: ms / megabytes,
@@ -88,10 +94,10 @@ function compareOnLoopback(part: string, file: string, megabytes: number): Promi
   return compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })
 }
 
-const figures: Figure[] = []
-for (const [part, { entries, size, compare }] of chosen) {
+const results: MetricResult[] = []
+for (const [part, { entries, size, compare }] of selectedParts) {
   const bytes = args.quick ? size / 10 : size
-  figures.push(...(await compare(part, saveEntries(entries(bytes)), bytes / 1e6)))
+  results.push(...(await compare(part, saveEntries(entries(bytes)), bytes / 1e6)))
 }
-report('compress', figures, args)
+report('compress', results, args)
 process.exit()

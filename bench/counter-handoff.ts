@@ -15,7 +15,7 @@
 import type { CounterHandoffCommands } from './children/counter-handoff.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
 import { compareOption } from './lib/compare-option.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { sleep, until } from './lib/time.js'
 
 type Process = Child<CounterHandoffCommands>
@@ -39,10 +39,10 @@ const units = {
   'received during the join': 'bytes',
   'sent during the join': 'bytes',
 }
-type Restart = Record<keyof typeof units, number>
+type RestartMetrics = Record<keyof typeof units, number>
 
 /** Replaces one peer of a new cluster, and verifies the shares and the total. */
-async function restart(counterHandoff: boolean, perSecond: number): Promise<Restart> {
+async function measureRestart(counterHandoff: boolean, perSecond: number): Promise<RestartMetrics> {
   const peers = await spawnChildren<CounterHandoffCommands>(peerCount, 'counter-handoff')
   const names: string[] = []
   for (const peer of peers) names.push((await peer.call('join', names, counterHandoff)).name)
@@ -85,11 +85,11 @@ async function untilAllHave(peers: readonly Process[], what: 'shares' | 'total',
   }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const [part, perSecond] of Object.entries(parts)) {
   if (!args.runsPart(part)) continue
-  const measure = (counterHandoff: boolean) => restart(counterHandoff, perSecond)
-  figures.push(...(await compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })))
+  const measure = (counterHandoff: boolean) => measureRestart(counterHandoff, perSecond)
+  results.push(...(await compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })))
 }
-report('counter-handoff', figures, args)
+report('counter-handoff', results, args)
 process.exit()

@@ -25,7 +25,7 @@ const extraWriters = args.quick ? 2 : 20
 const settleMs = 5_000
 
 /** Starts a process that adds 1 to each counter and then leaves the cluster. */
-async function addOnce(seed: string): Promise<void> {
+async function runTemporaryWriter(seed: string): Promise<void> {
   const writer = await spawnChild<CountersCommands>('counters')
   await writer.call('start', [seed])
   await writer.call('add', count)
@@ -33,9 +33,9 @@ async function addOnce(seed: string): Promise<void> {
   await writer.end()
 }
 
-type Bytes = RoundResults<'copied' | 'opened' | 'writer' | 'written' | 'deleted'>
+type BytesPerCounter = RoundResults<'copied' | 'opened' | 'writer' | 'written' | 'deleted'>
 
-async function measure(): Promise<Bytes> {
+async function measure(): Promise<BytesPerCounter> {
   const holder = await spawnChild<CountersCommands>('counters', { execArgv: ['--expose-gc'] })
   const seed = await holder.call('start', [])
   const before = await holder.call('usedBytes')
@@ -48,12 +48,12 @@ async function measure(): Promise<Bytes> {
     if (average !== expected) throw new Error(`each counter must read ${expected}, got an average of ${average}`)
   }
 
-  await addOnce(seed)
+  await runTemporaryWriter(seed)
   const copied = await bytesPerCounter()
   await read(1)
   if (!args.runsPart('writers')) return holder.end().then(() => ({ copied }))
   const opened = await bytesPerCounter()
-  for (let i = 0; i < extraWriters; i++) await addOnce(seed)
+  for (let i = 0; i < extraWriters; i++) await runTemporaryWriter(seed)
   await read(1 + extraWriters)
   const written = await bytesPerCounter()
   await holder.call('delete', count)
@@ -63,7 +63,7 @@ async function measure(): Promise<Bytes> {
   return { copied, opened, writer: (written - opened) / extraWriters, written, deleted }
 }
 
-async function measureRedis(): Promise<Bytes> {
+async function measureRedis(): Promise<BytesPerCounter> {
   const [server, client] = [await startRedis(), await spawnChild<CountersCommands>('counters')]
   const bytes = await client.call('addInRedis', server.port, count).finally(() => endAll([client, server]))
   return { copied: bytes / count }

@@ -9,32 +9,32 @@
  */
 import type { CpuCommands, WriteKind } from './children/cpu.js'
 import { buildAll } from './cost/build.js'
-import { baseline } from './cost/ceilings.js'
+import { baselineVersion } from './cost/ceilings.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
 import { resolveEntryPoint } from './lib/release.js'
-import { log, readArguments, report, type Figure } from './lib/report.js'
+import { log, readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 
 type Process = Child<CpuCommands>
 /**
  * Prepares two processes. Resolves with a function that runs the measured work and returns the number of operations.
  */
-type Prepare = (first: Process, second: Process) => Promise<() => Promise<number>>
+type PrepareWorkload = (first: Process, second: Process) => Promise<() => Promise<number>>
 
 const workloads = {
-  events: { about: 'an event with a text', prepare: writes('event', 200_000) },
-  sets: { about: 'a set', prepare: writes('key', 100_000) },
-  map: { about: 'a map write', prepare: writes('entry', 100_000) },
-  newcomer: { about: "a newcomer's key", prepare: newcomer },
-  listing: { about: 'a listed key', prepare: listing },
-  calls: { about: 'a call, 64 at a time', prepare: calls },
-} satisfies Record<string, { about: string; prepare: Prepare }>
+  events: { about: 'an event with a text', prepare: prepareWrites('event', 200_000) },
+  sets: { about: 'a set', prepare: prepareWrites('key', 100_000) },
+  map: { about: 'a map write', prepare: prepareWrites('entry', 100_000) },
+  newcomer: { about: "a newcomer's key", prepare: prepareInitialSync },
+  listing: { about: 'a listed key', prepare: prepareKeyListing },
+  calls: { about: 'a call, 64 at a time', prepare: prepareCalls },
+} satisfies Record<string, { about: string; prepare: PrepareWorkload }>
 
 const args = readArguments(Object.keys(workloads))
 const rounds = args.repetitions ?? 7
 const scaled = (count: number): number => (args.quick ? count / 20 : count)
 
-function writes(write: WriteKind, usualCount: number): Prepare {
+function prepareWrites(write: WriteKind, usualCount: number): PrepareWorkload {
   return async (sender, receiver) => {
     await receiver.call('start', [await sender.call('start', [])])
     await receiver.call('receive', write)
@@ -45,7 +45,7 @@ function writes(write: WriteKind, usualCount: number): Prepare {
 /**
  * Measures an initial sync. There is no warm-up, because a real joining peer also runs this code for the first time.
  */
-async function newcomer(owner: Process, second: Process): ReturnType<Prepare> {
+async function prepareInitialSync(owner: Process, second: Process): ReturnType<PrepareWorkload> {
   const [count, name] = [scaled(100_000), await owner.call('start', [])]
   await owner.call('fill', count)
   return async () => {
@@ -55,14 +55,14 @@ async function newcomer(owner: Process, second: Process): ReturnType<Prepare> {
   }
 }
 
-async function listing(owner: Process, reader: Process): ReturnType<Prepare> {
+async function prepareKeyListing(owner: Process, reader: Process): ReturnType<PrepareWorkload> {
   const [keys, name] = [scaled(100_000), await owner.call('start', [])]
   await owner.call('fill', keys)
   await reader.call('start', [name])
   return withWarmUp(10 * keys, (count) => reader.call('list', name, keys, count / keys))
 }
 
-async function calls(worker: Process, caller: Process): ReturnType<Prepare> {
+async function prepareCalls(worker: Process, caller: Process): ReturnType<PrepareWorkload> {
   await caller.call('start', [await worker.call('start', [])])
   await worker.call('serveEcho')
   await caller.call('findEcho')
@@ -70,13 +70,13 @@ async function calls(worker: Process, caller: Process): ReturnType<Prepare> {
 }
 
 /** Warms up the JIT with half of the workload, and returns a function that runs the full workload. */
-async function withWarmUp(count: number, work: (count: number) => Promise<void>): ReturnType<Prepare> {
+async function withWarmUp(count: number, work: (count: number) => Promise<void>): ReturnType<PrepareWorkload> {
   await work(count / 2)
   return () => work(count).then(() => count)
 }
 
 /** Returns the CPU time per operation, in microseconds, for the package in the given directory. */
-async function measure(prepare: Prepare, dir: string): Promise<number> {
+async function measure(prepare: PrepareWorkload, dir: string): Promise<number> {
   const pair = (await spawnChildren<CpuCommands>(2, 'cpu')) as [Process, Process]
   await Promise.all(
     pair.map((child) => child.call('load', [resolveEntryPoint(dir, '.'), resolveEntryPoint(dir, './work')])),
@@ -90,27 +90,27 @@ async function measure(prepare: Prepare, dir: string): Promise<number> {
   return (usedMs * 1_000) / count
 }
 
-const builds = buildAll(baseline)
-const figures: Figure[] = []
+const builds = buildAll(baselineVersion)
+const metricResults: MetricResult[] = []
 for (const [name, { about, prepare }] of Object.entries(workloads)) {
   if (!args.runsPart(name)) continue
-  const results = { released: [] as number[], present: [] as number[] }
+  const cpuUsByBuild = { released: [] as number[], present: [] as number[] }
   const sides = ['released', 'present'] as const
   for (let round = 0; round < rounds; round++) {
     for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
-      results[side].push(await measure(prepare, builds[side]))
+      cpuUsByBuild[side].push(await measure(prepare, builds[side]))
     }
     log(
-      `${name}: ${baseline} ${results.released.at(-1)?.toFixed(2)} µs, ` +
-        `sources ${results.present.at(-1)?.toFixed(2)} µs`,
+      `${name}: ${baselineVersion} ${cpuUsByBuild.released.at(-1)?.toFixed(2)} µs, ` +
+        `sources ${cpuUsByBuild.present.at(-1)?.toFixed(2)} µs`,
     )
   }
-  const ratios = results.present.map((present, round) => present / (results.released[round] ?? NaN))
-  figures.push(
-    { name: `${about}: ${baseline}`, unit: 'µs', ours: summarize(results.released) },
-    { name: `${about}: sources`, unit: 'µs', ours: summarize(results.present) },
-    { name: `${about}: sources by ${baseline}`, unit: 'times', ours: summarize(ratios) },
+  const ratios = cpuUsByBuild.present.map((present, round) => present / (cpuUsByBuild.released[round] ?? NaN))
+  metricResults.push(
+    { name: `${about}: ${baselineVersion}`, unit: 'µs', ours: summarize(cpuUsByBuild.released) },
+    { name: `${about}: sources`, unit: 'µs', ours: summarize(cpuUsByBuild.present) },
+    { name: `${about}: sources by ${baselineVersion}`, unit: 'times', ours: summarize(ratios) },
   )
 }
-report('cpu', figures, args)
+report('cpu', metricResults, args)
 process.exit()

@@ -15,11 +15,11 @@ import { readArguments, report } from './lib/report.js'
 const args = readArguments(['deaf-8'])
 await startFirewall()
 
-const sides = {
+const starters = {
   ours: freshEachRound(() => measureOneFailure('ours', 8, 'deaf')),
   serf: freshEachRound(() => measureOneFailure('serf', 8, 'deaf')),
 }
-const columns = await runInterleaved<'ms'>(args, sides, { rounds: args.repetitions ?? 3 })
+const columns = await runInterleaved<'ms'>(args, starters, { rounds: args.repetitions ?? 3 })
 const name = 'a member receives nothing, until the last of 7 others has dropped it'
 report('deaf', [{ id: 'deaf-8', name, unit: 'ms', ...columns('ms') }], args)
 process.exit()

@@ -10,7 +10,7 @@
 import { ProcessCluster, type Member } from './lib/cluster.js'
 import { measureOneFailure, settleMs } from './lib/failure-clusters.js'
 import { freshEachRound, runInterleaved } from './lib/interleave.js'
-import { readArguments, report, log, type Figure } from './lib/report.js'
+import { readArguments, report, log, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
@@ -19,7 +19,7 @@ const args = readArguments(['kill-8', 'kill-32', 'stop-8', 'return'])
 /** Collects the survivors' membership events about the victim. A `peer:stop` for any other peer is a false positive. */
 class DetectionTracker {
   readonly times = new Map<string, number>()
-  falseStops = 0
+  falsePositives = 0
 
   /**
    * Reads new events from all survivors. Returns whether every one of them has reported the victim's stop (or start).
@@ -27,7 +27,7 @@ class DetectionTracker {
   async poll(cluster: ProcessCluster, victim: string, change: 'stops' | 'starts'): Promise<boolean> {
     await cluster.all(async (child, index) => {
       const changes = await child.call('changes')
-      this.falseStops += changes.stops.filter(({ peer }) => peer !== victim).length
+      this.falsePositives += changes.stops.filter(({ peer }) => peer !== victim).length
       const noticed = changes[change].find(({ peer }) => peer === victim)
       const survivor = cluster.members[index]?.name ?? ''
       if (noticed !== undefined && !this.times.has(survivor)) this.times.set(survivor, noticed.time)
@@ -40,7 +40,7 @@ class DetectionTracker {
   }
 }
 
-let falseStops = 0
+let falsePositives = 0
 
 interface RecoveryTimes {
   back: number[]
@@ -86,25 +86,25 @@ async function measureRecovery(count: number, times: number): Promise<RecoveryTi
     await cluster.waitForMembership()
     const knowing = await cluster.all((child) => child.call('knows', kept))
     if (!knowing.every((known) => known === 1)) throw new Error(`${own} lost its own key`)
-    falseStops += down.falseStops + up.falseStops
+    falsePositives += down.falsePositives + up.falsePositives
     log(`back after ${result.back.at(-1)?.toFixed(0)} ms, converged after ${result.converged.at(-1)?.toFixed(0)} ms`)
   }
   await cluster.end()
   return result
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const [part, count, signal, rounds] of [
   ['kill-8', 8, 'SIGKILL', 5],
   ['kill-32', 32, 'SIGKILL', 2],
   ['stop-8', 8, 'SIGSTOP', 3],
 ] as const) {
   if (!args.runsPart(part)) continue
-  const sides = (['ours', 'original', 'moleculerTcp', 'serf'] as const).map(
+  const starters = (['ours', 'original', 'moleculerTcp', 'serf'] as const).map(
     (side) => [side, freshEachRound(() => measureOneFailure(side, count, signal))] as const,
   )
-  const columns = await runInterleaved<'ms'>(args, Object.fromEntries(sides), { rounds: args.repetitions ?? rounds })
-  figures.push({
+  const columns = await runInterleaved<'ms'>(args, Object.fromEntries(starters), { rounds: args.repetitions ?? rounds })
+  results.push({
     id: part,
     name: `${signal} until the last of ${count - 1} others knows`,
     unit: 'ms',
@@ -113,11 +113,11 @@ for (const [part, count, signal, rounds] of [
 }
 if (args.runsPart('return') && args.includesSystem('ours')) {
   const { back, converged } = await measureRecovery(8, args.repetitions ?? 5)
-  figures.push(
+  results.push(
     { name: 'SIGCONT until the last of 7 has peer:start', unit: 'ms', ours: summarize(back) },
     { name: 'SIGCONT until it knows what was set meanwhile', unit: 'ms', ours: summarize(converged) },
-    { name: 'peer:stop of peers that were alive', unit: 'count', ours: summarize([falseStops]) },
+    { name: 'peer:stop of peers that were alive', unit: 'count', ours: summarize([falsePositives]) },
   )
 }
-report('death', figures, args)
+report('death', results, args)
 process.exit()

@@ -14,7 +14,7 @@ import type { EntitiesCommands, CallKind } from './children/entities.js'
 import { type Child, endAll, spawnChild } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
 import { queryOne, startPostgres } from './lib/postgres-server.js'
-import { type Figure, log, readArguments, report } from './lib/report.js'
+import { type MetricResult, log, readArguments, report } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
@@ -23,12 +23,12 @@ const repetitions = args.repetitions ?? 5
 const roundMs = args.quick ? 300 : 1_000
 const inflight = 256
 /** Number of entities that the throughput runs call, round-robin. */
-const busyKeys = 1_000
+const busyEntityCount = 1_000
 /** A cluster grows to this many hosts, and then loses one in each round. */
 const maxHosts = repetitions + 3
-const spreadKeys = 4_000
-const victimKeys = 100
-const idleKeys = args.quick ? 10_000 : 100_000
+const placedEntityCount = 4_000
+const takeoverEntityCount = 100
+const idleEntityCount = args.quick ? 10_000 : 100_000
 const idleWindowMs = args.quick ? 1_000 : 6_000
 const joinMs = 2_000
 /**
@@ -137,14 +137,14 @@ async function readTotals({
 async function measureCalls(cluster: Cluster, round: number): Promise<void> {
   const { engine, caller } = cluster
   const rates = { request: 0, read: 0, change: 0 }
-  for (const way of rotated(['request', 'read', 'change'] as const, round)) {
+  for (const callKind of rotated(['request', 'read', 'change'] as const, round)) {
     const before = await readTotals(cluster)
-    const { perSecond, count } = await caller.child.call('flood', way, busyKeys, inflight, roundMs)
+    const { perSecond, count } = await caller.child.call('flood', callKind, busyEntityCount, inflight, roundMs)
     const after = await readTotals(cluster)
-    note(engine, way, (rates[way] = perSecond))
-    note(engine, `${way} cpu`, ((after.cpuMs - before.cpuMs) * 1_000) / count)
-    if (way === 'read') note(engine, 'read requests', after.requests - before.requests)
-    if (way !== 'change') continue
+    note(engine, callKind, (rates[callKind] = perSecond))
+    note(engine, `${callKind} cpu`, ((after.cpuMs - before.cpuMs) * 1_000) / count)
+    if (callKind === 'read') note(engine, 'read requests', after.requests - before.requests)
+    if (callKind !== 'change') continue
     if (after.requests - before.requests < count) throw new Error('the requests to the engine are not counted')
     note(engine, 'per commit', count / (after.commits - before.commits))
   }
@@ -153,17 +153,17 @@ async function measureCalls(cluster: Cluster, round: number): Promise<void> {
 
 async function measureJoin(cluster: Cluster): Promise<void> {
   const { engine, caller, hosts } = cluster
-  const before = await caller.child.call('owners', spreadKeys)
+  const before = await caller.child.call('owners', placedEntityCount)
   await addHost(cluster)
-  const moved = (await caller.child.call('owners', spreadKeys)).filter((owner, i) => owner !== before[i])
-  note(engine, 'moved', (moved.length / spreadKeys) * hosts.length)
+  const moved = (await caller.child.call('owners', placedEntityCount)).filter((owner, i) => owner !== before[i])
+  note(engine, 'moved', (moved.length / placedEntityCount) * hosts.length)
 }
 
 async function measureKill(cluster: Cluster): Promise<void> {
   const { engine, caller, hosts } = cluster
-  const owners = await caller.child.call('owners', spreadKeys)
+  const owners = await caller.child.call('owners', placedEntityCount)
   const [victim] = hosts.splice(0, 1) as [Peer]
-  const keys = owners.flatMap((owner, n) => (owner === victim.name ? [n] : [])).slice(0, victimKeys)
+  const keys = owners.flatMap((owner, n) => (owner === victim.name ? [n] : [])).slice(0, takeoverEntityCount)
   await sleep(500)
   const before = await readTotals(cluster)
   note(engine, 'takeover', await caller.child.call('kill', victim.child.pid, keys))
@@ -183,11 +183,11 @@ async function measureIdle(engine: Engine): Promise<void> {
   }
   await sleep(joinMs)
   const empty = await sampleIdle()
-  await cluster.caller.child.call('create', idleKeys)
+  await cluster.caller.child.call('create', idleEntityCount)
   await sleep(cooldownMs)
   const full = await sampleIdle()
-  if ((await host.call('counts')).open !== idleKeys) throw new Error('not all entities are open')
-  note(engine, 'idle bytes', (full.bytes - empty.bytes) / idleKeys)
+  if ((await host.call('counts')).open !== idleEntityCount) throw new Error('not all entities are open')
+  note(engine, 'idle bytes', (full.bytes - empty.bytes) / idleEntityCount)
   note(engine, 'entries', full.entries)
   note(engine, 'gossip', full.perMs / empty.perMs)
   await end(cluster)
@@ -195,7 +195,7 @@ async function measureIdle(engine: Engine): Promise<void> {
 
 const clusters: Cluster[] = []
 for (const engine of engines) clusters.push(await startCluster(engine))
-for (const { caller } of clusters) await caller.child.call('create', spreadKeys)
+for (const { caller } of clusters) await caller.child.call('create', placedEntityCount)
 // The first round is a warm-up.
 for (let round = 0; round <= repetitions; round++) {
   for (const cluster of rotated(clusters, round)) await measureCalls(cluster, round)
@@ -208,14 +208,14 @@ for (const engine of engines) await measureIdle(engine)
 await server.end()
 
 /** Builds a single figure from the rounds of both engines. */
-function combinedFigure(quantity: Metric, figure: Figure): Figure {
-  return { ...figure, ours: summarize(engines.flatMap((engine) => results.get(`${engine} ${quantity}`) ?? [])) }
+function combineEngineResults(quantity: Metric, result: MetricResult): MetricResult {
+  return { ...result, ours: summarize(engines.flatMap((engine) => results.get(`${engine} ${quantity}`) ?? [])) }
 }
 
 /** Builds a separate figure for each engine. */
-function figurePerEngine(quantity: Metric, { name, note: text, ...figure }: Figure): Figure[] {
+function getResultsPerEngine(quantity: Metric, { name, note: text, ...result }: MetricResult): MetricResult[] {
   return engines.map((engine, i) => ({
-    ...figure,
+    ...result,
     ...(i === 0 && text !== undefined && { note: text }),
     name: `${name}, ${engine}`,
     ours: summarize(results.get(`${engine} ${quantity}`) ?? []),
@@ -223,51 +223,55 @@ function figurePerEngine(quantity: Metric, { name, note: text, ...figure }: Figu
 }
 
 const rate = { unit: '1/s', better: 'more' } as const
-const idle = `${idleKeys.toLocaleString('en')} idle entities`
+const idle = `${idleEntityCount.toLocaleString('en')} idle entities`
 
 report(
   'entities',
   [
-    combinedFigure('request', { name: 'request', ...rate, note: `an echo of 100 bytes, ${inflight} calls at a time` }),
-    combinedFigure('read', {
+    combineEngineResults('request', {
+      name: 'request',
+      ...rate,
+      note: `an echo of 100 bytes, ${inflight} calls at a time`,
+    }),
+    combineEngineResults('read', {
       name: 'calls that change nothing',
       ...rate,
-      note: `the same, to ${busyKeys} entities in turn`,
+      note: `the same, to ${busyEntityCount} entities in turn`,
     }),
-    combinedFigure('read share', { name: 'by request', unit: 'times', better: 'more' }),
-    combinedFigure('read requests', {
+    combineEngineResults('read share', { name: 'by request', unit: 'times', better: 'more' }),
+    combineEngineResults('read requests', {
       name: 'their requests to the engine',
       unit: 'count',
       note: 'besides those that a host makes by the clock: for its lease, and for entities that are kept open',
     }),
-    ...figurePerEngine('change', { name: 'changes', ...rate }),
-    ...figurePerEngine('per commit', {
+    ...getResultsPerEngine('change', { name: 'changes', ...rate }),
+    ...getResultsPerEngine('per commit', {
       name: 'changes in a commit',
       unit: 'count',
       better: 'more',
       note: 'by the ids of the transactions',
     }),
-    combinedFigure('request cpu', {
+    combineEngineResults('request cpu', {
       name: 'CPU time of a request',
       unit: 'µs',
       note: 'of caller and host, without a server',
     }),
-    combinedFigure('read cpu', { name: 'CPU time of a call that changes nothing', unit: 'µs' }),
-    ...figurePerEngine('change cpu', { name: 'CPU time of a change', unit: 'µs' }),
-    combinedFigure('idle bytes', {
+    combineEngineResults('read cpu', { name: 'CPU time of a call that changes nothing', unit: 'µs' }),
+    ...getResultsPerEngine('change cpu', { name: 'CPU time of a change', unit: 'µs' }),
+    combineEngineResults('idle bytes', {
       name: `memory for each of ${idle}`,
       unit: 'B',
       note: 'heap and external memory of the host, with the key and a stored state of one number',
     }),
-    combinedFigure('entries', { name: 'entries that their host adds to its log', unit: 'count' }),
-    combinedFigure('gossip', { name: 'its bytes of gossip, by those of an empty host', unit: 'times' }),
-    ...figurePerEngine('takeover', {
+    combineEngineResults('entries', { name: 'entries that their host adds to its log', unit: 'count' }),
+    combineEngineResults('gossip', { name: 'its bytes of gossip, by those of an empty host', unit: 'times' }),
+    ...getResultsPerEngine('takeover', {
       name: 'entities of a killed host answer again',
       unit: 'ms',
-      note: `from SIGKILL until ${victimKeys} of them have answered with their stored state`,
+      note: `from SIGKILL until ${takeoverEntityCount} of them have answered with their stored state`,
     }),
-    ...figurePerEngine('takeover cpu', { name: 'CPU time of the other peers meanwhile', unit: 'ms' }),
-    combinedFigure('moved', {
+    ...getResultsPerEngine('takeover cpu', { name: 'CPU time of the other peers meanwhile', unit: 'ms' }),
+    combineEngineResults('moved', {
       name: 'keys that a join moves, by 1/n',
       unit: 'times',
       note: `each join from 2 to ${maxHosts} hosts`,

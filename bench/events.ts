@@ -12,7 +12,7 @@ import type { MoleculerCommands } from './children/moleculer.js'
 import { spawnChildren, type Child } from './lib/child.js'
 import { runInterleaved, type Contender, type Starters, type RoundResults } from './lib/interleave.js'
 import { freePorts, type PeerKind } from './lib/peers.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import type { Commands } from './lib/serve.js'
 import { startNats, startRedis, type Server } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
@@ -21,7 +21,7 @@ const args = readArguments(['one', 'four', 'sealed', 'unheard'])
 const rounds = args.repetitions ?? 11
 const count = args.quick ? 20_000 : 200_000
 /** Number of events for systems without backpressure. */
-const smallCount = 10_000
+const countWithoutBackpressure = 10_000
 
 /**
  * `rate` is events per second at the slowest subscriber. `saying` and `hearing` are microseconds of CPU time per event
@@ -37,7 +37,7 @@ interface Process {
 }
 
 /** A publisher and its subscribers, already connected. */
-interface Setup {
+interface PubSubGroup {
   all: [Process, ...Process[]]
   say(): Promise<{ startedAt: number }>
   events: number
@@ -46,11 +46,11 @@ interface Setup {
   server?: Server | undefined
 }
 
-function contender(setup: Setup): Contender<Metric> {
+function createContender(setup: PubSubGroup): Contender<Metric> {
   return { measure: () => measure(setup), processes: [...setup.all, ...(setup.server ? [setup.server] : [])] }
 }
 
-async function measure({ all, say, events, heard = events }: Setup): Promise<RoundResults<Metric>> {
+async function measure({ all, say, events, heard = events }: PubSubGroup): Promise<RoundResults<Metric>> {
   await Promise.all(all.map((each) => each.call('clear')))
   await sleep(200)
   const readStats = (): Promise<ReceiveStats[]> => Promise.all(all.map((each) => each.call('received')))
@@ -74,7 +74,7 @@ async function measure({ all, say, events, heard = events }: Setup): Promise<Rou
 const spawnAll = async <C extends Commands>(subscribers: number, script: string) =>
   (await spawnChildren<C>(subscribers + 1, script)) as [Child<C>, ...Child<C>[]]
 
-async function startPeers(kind: PeerKind, subscribers: number): Promise<Setup> {
+async function startPeers(kind: PeerKind, subscribers: number): Promise<PubSubGroup> {
   const all = await spawnAll<EventsCommands>(subscribers, 'events')
   const ports = await freePorts(all.length)
   const seed = `127.0.0.1:${ports[0]}`
@@ -85,12 +85,12 @@ async function startPeers(kind: PeerKind, subscribers: number): Promise<Setup> {
     60_000,
     100,
   )
-  const events = kind === 'original' ? smallCount : count
+  const events = kind === 'original' ? countWithoutBackpressure : count
   return { all, say: () => all[0].call(kind === 'original' ? 'sayBuffered' : 'say', events), events }
 }
 
 /** Sets up a run of events that have no listener, followed by one that does, which shows that all have arrived. */
-async function startWithoutListener(): Promise<Setup> {
+async function startWithoutListener(): Promise<PubSubGroup> {
   const setup = await startPeers('ours', 1)
   const sender = setup.all[0] as Child<EventsCommands>
   const say = async (): Promise<{ startedAt: number }> => {
@@ -101,7 +101,7 @@ async function startWithoutListener(): Promise<Setup> {
   return { ...setup, say, heard: 1 }
 }
 
-async function startBroker(kind: 'redis' | 'nats', subscribers: number): Promise<Setup> {
+async function startBroker(kind: 'redis' | 'nats', subscribers: number): Promise<PubSubGroup> {
   const server = await (kind === 'redis' ? startRedis : startNats)()
   const all = await spawnAll<BrokerEventsCommands>(subscribers, 'broker-events')
   await Promise.all(all.map((child) => child.call('connect', kind, server.port)))
@@ -109,7 +109,7 @@ async function startBroker(kind: 'redis' | 'nats', subscribers: number): Promise
   return { all, say: () => all[0].call('say', count), events: count, server }
 }
 
-async function startMoleculer(subscribers: number, server?: Server): Promise<Setup> {
+async function startMoleculer(subscribers: number, server?: Server): Promise<PubSubGroup> {
   const all = await spawnAll<MoleculerCommands>(subscribers, 'moleculer')
   const transport = server === undefined ? { tcp: await freePorts(all.length) } : { nats: server.port }
   await Promise.all(all.map((child) => child.call('load')))
@@ -122,33 +122,33 @@ async function startMoleculer(subscribers: number, server?: Server): Promise<Set
     100,
   )
   await sleep(3_000) // Let the subscriptions propagate.
-  return { all, say: () => all[0].call('say', smallCount), events: smallCount, server }
+  return { all, say: () => all[0].call('say', countWithoutBackpressure), events: countWithoutBackpressure, server }
 }
 
-const allSides = (subscribers: number): Starters<Metric> => ({
-  ours: () => startPeers('ours', subscribers).then(contender),
-  original: () => startPeers('original', subscribers).then(contender),
-  moleculerTcp: () => startMoleculer(subscribers).then(contender),
-  moleculerNats: async () => contender(await startMoleculer(subscribers, await startNats())),
-  nats: () => startBroker('nats', subscribers).then(contender),
-  redis: () => startBroker('redis', subscribers).then(contender),
+const startersForAllSystems = (subscribers: number): Starters<Metric> => ({
+  ours: () => startPeers('ours', subscribers).then(createContender),
+  original: () => startPeers('original', subscribers).then(createContender),
+  moleculerTcp: () => startMoleculer(subscribers).then(createContender),
+  moleculerNats: async () => createContender(await startMoleculer(subscribers, await startNats())),
+  nats: () => startBroker('nats', subscribers).then(createContender),
+  redis: () => startBroker('redis', subscribers).then(createContender),
 })
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const [part, to, starters] of [
-  ['one', 'to one subscriber', allSides(1)],
-  ['four', 'to each of four', allSides(4)],
-  ['sealed', 'to one, with a network key', { ours: () => startPeers('sealed', 1).then(contender) }],
-  ['unheard', 'to a peer without a listener', { ours: () => startWithoutListener().then(contender) }],
+  ['one', 'to one subscriber', startersForAllSystems(1)],
+  ['four', 'to each of four', startersForAllSystems(4)],
+  ['sealed', 'to one, with a network key', { ours: () => startPeers('sealed', 1).then(createContender) }],
+  ['unheard', 'to a peer without a listener', { ours: () => startWithoutListener().then(createContender) }],
 ] as const) {
   if (!args.runsPart(part)) continue
   const columns = await runInterleaved<Metric>(args, starters, { rounds, warmUps: 1 })
-  figures.push(
+  results.push(
     { id: part, name: `events ${to}`, unit: '1/s', better: 'more', ...columns('rate') },
     { name: `CPU of the sender, ${to}`, unit: 'µs', ...columns('saying') },
     { name: `CPU of a receiver, ${to}`, unit: 'µs', ...columns('hearing') },
   )
 }
 
-report('events', figures, args)
+report('events', results, args)
 process.exit()

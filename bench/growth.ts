@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { GrowthCommands } from './children/growth.js'
 import { spawnChild } from './lib/child.js'
-import type { Figure } from './lib/figure.js'
+import type { MetricResult } from './lib/metric-result.js'
 import { readArguments, report } from './lib/report.js'
 import { type SampleStats, summarize } from './lib/sample.js'
 
@@ -40,7 +40,7 @@ async function measure(command: keyof GrowthCommands, size: number): Promise<Sam
   }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const [command, usual, step, things] of args.includesSystem('ours') ? cases : []) {
   const size = args.quick ? usual / 10 : usual
   const nameAt = (count: number): string => `${step}, with ${count.toLocaleString('en')} ${things}`
@@ -49,11 +49,11 @@ for (const [command, usual, step, things] of args.includesSystem('ours') ? cases
   if (command !== 'idle') await small
   const [few, many] = await Promise.all([small, measure(command, 10 * size)])
   const atMost = Number((maxGrowthFactor * (few?.median ?? 0)).toPrecision(2))
-  figures.push(
+  results.push(
     { name: nameAt(size), unit: 'ms of CPU', ours: few },
     { name: nameAt(10 * size), unit: 'ms of CPU', ours: many, target: { atMost } },
   )
 }
 
-report('growth', figures, args)
+report('growth', results, args)
 process.exit()

@@ -15,7 +15,7 @@ import { toFailureCluster, failureClusters } from './lib/failure-clusters.js'
 import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { interfaceBytes } from './lib/interface-bytes.js'
 import { enterNetworkNamespace } from './lib/network.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
 import { readProcessUsage } from './lib/usage.js'
@@ -57,13 +57,13 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
   return { wire: [bytes / 1_000 / seconds / count], cpu: share(cpu), memory: share(memory) }
 }
 
-async function measureSide(side: keyof typeof failureClusters): Promise<RoundResults<Metric>> {
-  const cluster = await failureClusters[side](count)
+async function measureSystem(system: keyof typeof failureClusters): Promise<RoundResults<Metric>> {
+  const cluster = await failureClusters[system](count)
   // Serf doesn't use V8, so it only needs time to finish gossiping about the joins.
-  return measure(cluster.pids, side === 'serf' ? settleMs / 2 : settleMs).finally(() => cluster.end())
+  return measure(cluster.pids, system === 'serf' ? settleMs / 2 : settleMs).finally(() => cluster.end())
 }
 
-async function measureSlowHeartbeats(): Promise<Figure[]> {
+async function measureSlowHeartbeats(): Promise<MetricResult[]> {
   const options = { heartbeatIntervalMS: slowHeartbeatMs, gossipIntervalMS: slowHeartbeatMs }
   const cluster = toFailureCluster(await ProcessCluster.start('ours', count, options))
   const { cpu } = await measure(cluster.pids)
@@ -76,9 +76,9 @@ async function measureSlowHeartbeats(): Promise<Figure[]> {
   ]
 }
 
-async function measureLongIdle(minutes: number): Promise<Figure> {
-  const aging = (side: 'ours' | 'serf') => async (): Promise<Contender<Metric>> => {
-    const cluster = await failureClusters[side](count)
+async function measureLongIdle(minutes: number): Promise<MetricResult> {
+  const aging = (system: 'ours' | 'serf') => async (): Promise<Contender<Metric>> => {
+    const cluster = await failureClusters[system](count)
     const agedAt = now() + minutes * 60_000
     return { measure: () => measure(cluster.pids, Math.max(0, agedAt - now())), processes: [cluster] }
   }
@@ -86,13 +86,13 @@ async function measureLongIdle(minutes: number): Promise<Figure> {
   return { name: `CPU of each, after ${minutes} minutes`, unit: '% of a core', ...columns('cpu') }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 if (args.runsPart('defaults')) {
-  const sides = (Object.keys(failureClusters) as (keyof typeof failureClusters)[]).map(
-    (side) => [side, freshEachRound(() => measureSide(side))] as const,
+  const starters = (Object.keys(failureClusters) as (keyof typeof failureClusters)[]).map(
+    (system) => [system, freshEachRound(() => measureSystem(system))] as const,
   )
-  const columns = await runInterleaved<Metric>(args, Object.fromEntries(sides), { rounds: 1 })
-  figures.push(
+  const columns = await runInterleaved<Metric>(args, Object.fromEntries(starters), { rounds: 1 })
+  results.push(
     {
       name: `on the wire, for each of ${count} idle peers`,
       unit: 'kB/s',
@@ -105,7 +105,7 @@ if (args.runsPart('defaults')) {
     { name: 'private memory of each process', unit: 'MB', ...columns('memory') },
   )
 }
-if (args.runsPart('patient') && args.includesSystem('ours')) figures.push(...(await measureSlowHeartbeats()))
-if (args.runsPart('aged') && args.minutes !== undefined) figures.push(await measureLongIdle(args.minutes))
-report('idle', figures, args)
+if (args.runsPart('patient') && args.includesSystem('ours')) results.push(...(await measureSlowHeartbeats()))
+if (args.runsPart('aged') && args.minutes !== undefined) results.push(await measureLongIdle(args.minutes))
+report('idle', results, args)
 process.exit()

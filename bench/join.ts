@@ -11,7 +11,7 @@ import type { KeysCommands } from './children/keys.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
 import { freshEachRound, runInterleaved } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 import { sleep, type Elapsed } from './lib/time.js'
 
@@ -27,7 +27,7 @@ async function withPair(measure: (owner: Process, joiner: Process) => Promise<El
   return measure(...pair).finally(() => endAll(pair))
 }
 
-const peerJoin = (kind: 'ours' | 'original', listening: boolean): Promise<Elapsed> =>
+const measurePeerSync = (kind: 'ours' | 'original', listening: boolean): Promise<Elapsed> =>
   withPair(async (owner, joiner) => {
     const [ownerPort = 0, port = 0] = await freePorts(2)
     await owner.call('own', kind, ownerPort, count)
@@ -37,29 +37,29 @@ const peerJoin = (kind: 'ours' | 'original', listening: boolean): Promise<Elapse
     ])
   })
 
-const redisJoin = (): Promise<Elapsed> =>
+const measureRedisRead = (): Promise<Elapsed> =>
   withPair(async (owner, joiner) => {
     const server = await startRedis()
     await owner.call('ownRedis', server.port, count)
     return joiner.call('joinRedis', server.port, count).finally(() => server.end())
   })
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const part of ['silent', 'listening']) {
   if (!args.runsPart(part)) continue
   const listening = part === 'listening'
   const columns = await runInterleaved<keyof Elapsed>(
     args,
     {
-      ours: freshEachRound(() => peerJoin('ours', listening)),
-      redis: freshEachRound(redisJoin),
+      ours: freshEachRound(() => measurePeerSync('ours', listening)),
+      redis: freshEachRound(measureRedisRead),
       // The original library has no `joined()`, so only a listener can show that the keys have arrived.
-      ...(listening && { original: freshEachRound(() => peerJoin('original', listening)) }),
+      ...(listening && { original: freshEachRound(() => measurePeerSync('original', listening)) }),
     },
     { rounds },
   )
   const how = listening ? 'with a listener' : 'without a listener'
-  figures.push(
+  results.push(
     {
       id: part,
       name: `start until ${count.toLocaleString('en')} keys are known, ${how}`,
@@ -70,5 +70,5 @@ for (const part of ['silent', 'listening']) {
   )
 }
 
-report('join', figures, args)
+report('join', results, args)
 process.exit()

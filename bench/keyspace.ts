@@ -11,7 +11,7 @@ import type { PeerMemoryCommands } from './children/peer-memory.js'
 import { spawnChild } from './lib/child.js'
 import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 
 const args = readArguments(['keys', 'peers'])
@@ -45,7 +45,7 @@ async function measurePeerMemory(
   return { together, alone }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 if (args.runsPart('keys')) {
   const columns = await runInterleaved(
     args,
@@ -56,7 +56,7 @@ if (args.runsPart('keys')) {
     },
     { rounds },
   )
-  figures.push(
+  results.push(
     { name: 'set of an own key', unit: '1/s', better: 'more', ...columns('rate'), note: 'Redis: over its socket' },
     {
       name: 'memory per key',
@@ -77,10 +77,10 @@ if (args.runsPart('peers')) {
     },
     { rounds },
   )
-  figures.push(
+  results.push(
     { name: `memory of each of ${peersPerProcess} peers in one process`, unit: 'kB', ...columns('together') },
     { name: 'memory of a peer that is alone', unit: 'kB', ...columns('alone') },
   )
 }
-report('keyspace', figures, args)
+report('keyspace', results, args)
 process.exit()

@@ -19,13 +19,16 @@ const bytes = 1 << 20
 /** One byte above the default `maxValueBytes`. */
 const tooManyBytes = (8 << 20) + 1
 
-interface Sent {
+interface SentValue {
   hash: string
   startedAt: number
 }
 
 /** Measures the time from sending a value until the receiver has it. Throws if no value with the right hash arrives. */
-async function measureTransferTimes(receiver: Child<EventsCommands>, send: () => Promise<Sent>): Promise<number[]> {
+async function measureTransferTimes(
+  receiver: Child<EventsCommands>,
+  send: () => Promise<SentValue>,
+): Promise<number[]> {
   const durations: number[] = []
   for (let i = 0; i < repetitions; i++) {
     await sleep(100)

@@ -8,18 +8,18 @@
  */
 import type { MicroCommands } from './children/micro.js'
 import { spawnChild } from './lib/child.js'
-import { partNames, parts } from './lib/parts.js'
-import { log, readArguments, report, type Figure } from './lib/report.js'
+import { microbenchmarkNames, microbenchmarks } from './lib/parts.js'
+import { log, readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 
 const groupOf = (name: string): string => name.split(/[: ]/)[0] ?? name
-const args = readArguments([...new Set(partNames.map(groupOf))])
+const args = readArguments([...new Set(microbenchmarkNames.map(groupOf))])
 /** Samples are short, so that some of them are undisturbed even on a busy machine. */
 const sampleMs = 3
 const samples = args.quick ? 10 : 60
 
-const figures: Figure[] = []
-for (const name of partNames.filter((each) => args.runsPart(groupOf(each)))) {
+const results: MetricResult[] = []
+for (const name of microbenchmarkNames.filter((each) => args.runsPart(groupOf(each)))) {
   log(name)
   const microseconds: number[] = []
   for (let round = 0; round < (args.repetitions ?? 5); round++) {
@@ -27,7 +27,7 @@ for (const name of partNames.filter((each) => args.runsPart(groupOf(each)))) {
     microseconds.push((await child.call('measure', name, samples, sampleMs)) / 1_000)
     await child.end()
   }
-  figures.push({ name: `${name} (${parts[name]})`, unit: 'µs', ours: summarize(microseconds) })
+  results.push({ name: `${name} (${microbenchmarks[name]})`, unit: 'µs', ours: summarize(microseconds) })
 }
-report('micro', figures, args)
+report('micro', results, args)
 process.exit()

@@ -10,7 +10,7 @@
 import type { NarrowCommands } from './children/narrow.js'
 import type { Child } from './lib/child.js'
 import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
-import { overLink } from './lib/linked-pair.js'
+import { runOverThrottledLink } from './lib/linked-pair.js'
 import { hosts, startNetwork, type ThrottledLink } from './lib/throttled-link.js'
 import { readArguments, report } from './lib/report.js'
 import { now } from './lib/time.js'
@@ -46,12 +46,14 @@ const stream: Transfer = async (sender, receiver) => {
   return { ms: await receiver.call('readStream', senderHost, length) }
 }
 
-const sides = {
-  ours: freshEachRound(() => overLink('narrow', catchUp)),
-  tcp: freshEachRound(() => overLink('narrow', stream)),
+const starters = {
+  ours: freshEachRound(() => runOverThrottledLink('narrow', catchUp)),
+  tcp: freshEachRound(() => runOverThrottledLink('narrow', stream)),
 }
 // Always include the stream, because it needs no installation and this library's time means little without it.
-const columns = await runInterleaved<Metric>({ includesSystem: () => true }, sides, { rounds: args.repetitions ?? 5 })
+const columns = await runInterleaved<Metric>({ includesSystem: () => true }, starters, {
+  rounds: args.repetitions ?? 5,
+})
 const name = `a link of 10 Mbit/s returns, until ${(writers * keysPerWriter) / 1_000} MB have arrived`
 report(
   'narrow',

@@ -7,11 +7,11 @@
  * node --import tsx bench/once.ts [--rivals] [locks handover schedule]
  * ```
  */
-import type { OnceCommands, Tick } from './children/once.js'
+import type { OnceCommands, ScheduledRun } from './children/once.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { createTempDir } from './lib/directories.js'
 import { runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis, type Fsync, type Server } from './lib/servers.js'
 import { now, sleep } from './lib/time.js'
 
@@ -78,7 +78,7 @@ async function measureLockHandoff({ members, addProcess }: ProcessGroup): Promis
 
 /** Runs a schedule that fires every second, while replacing a process every few seconds. */
 async function runSchedule({ members, addProcess }: ProcessGroup): Promise<RoundResults<'missing' | 'twice' | 'late'>> {
-  const ticks: Tick[] = []
+  const ticks: ScheduledRun[] = []
   await Promise.all(members.map((child) => child.call('schedule')))
   for (let ms = 0; ms < scheduleMs; ms += killEveryMs) {
     await sleep(killEveryMs)
@@ -96,30 +96,30 @@ async function runSchedule({ members, addProcess }: ProcessGroup): Promise<Round
   }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 if (args.runsPart('locks')) {
-  const sides = {
+  const starters = {
     ours: ours(measureLockThroughput),
     redis: onRedis(measureLockThroughput),
     redisOnDisk: onRedis(measureLockThroughput, 'always'),
   }
-  const columns = await runInterleaved(args, sides, { rounds: args.repetitions ?? 9, warmUps: 1 })
-  figures.push({ id: 'locks', name: 'a lock taken and released', unit: '1/s', better: 'more', ...columns('rate') })
+  const columns = await runInterleaved(args, starters, { rounds: args.repetitions ?? 9, warmUps: 1 })
+  results.push({ id: 'locks', name: 'a lock taken and released', unit: '1/s', better: 'more', ...columns('rate') })
 }
 if (args.runsPart('handover')) {
-  const sides = { ours: ours(measureLockHandoff), redis: onRedis(measureLockHandoff) }
-  const columns = await runInterleaved(args, sides, { rounds: args.repetitions ?? 2 })
+  const starters = { ours: ours(measureLockHandoff), redis: onRedis(measureLockHandoff) }
+  const columns = await runInterleaved(args, starters, { rounds: args.repetitions ?? 2 })
   const note = 'a lock in Redis ends with its lease of 10 s'
-  figures.push({ name: 'SIGKILL of the holder until the next has the lock', unit: 'ms', ...columns('ms'), note })
+  results.push({ name: 'SIGKILL of the holder until the next has the lock', unit: 'ms', ...columns('ms'), note })
 }
 if (args.runsPart('schedule')) {
   const columns = await runInterleaved(args, { ours: ours(runSchedule), bullmq: onRedis(runSchedule) }, { rounds: 1 })
   const note = `for ${scheduleMs / 1_000} s, while a process was killed and replaced every ${killEveryMs / 1_000} s`
-  figures.push(
+  results.push(
     { name: 'a schedule of every second: times without a job', unit: 'count', ...columns('missing'), note },
     { name: 'times with two jobs', unit: 'count', ...columns('twice') },
     { name: 'the time of the schedule until the job begins', unit: 'ms', ...columns('late') },
   )
 }
-report('once', figures, args)
+report('once', results, args)
 process.exit()

@@ -16,29 +16,35 @@ import { childFlags } from './lib/arguments.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { directoryBytes, createTempDir } from './lib/directories.js'
 import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
-import { rewriteLog, untilLoaded } from './lib/redis.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { compactAppendOnlyFile, waitForRedisLoad } from './lib/redis.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis, type Server } from './lib/servers.js'
 import { formatNumber } from './lib/table.js'
 import { now } from './lib/time.js'
 import { stallV8Flags } from './lib/stall-monitor.js'
 import { readProcessUsage } from './lib/usage.js'
-import type { Writes } from './lib/writes.js'
+import type { WriteRange } from './lib/writes.js'
 
 type Process = Child<PersistenceCommands>
 
-const parts = { writes: throughput, restart, growth, stalls, cpu }
+const parts = {
+  writes: measureThroughput,
+  restart: measureRestart,
+  growth: measureGrowth,
+  stalls: measureStalls,
+  cpu: measureCpu,
+}
 const args = readArguments(Object.keys(parts))
 const scaled = (count: number): number => (args.quick ? count / 20 : count)
 const rounds = (usual: number): { rounds: number } => ({ rounds: args.repetitions ?? usual })
-const [usualKeys, manyKeys] = [scaled(100_000), scaled(1_000_000)]
+const [smallKeyCount, largeKeyCount] = [scaled(100_000), scaled(1_000_000)]
 const directory = createTempDir()
 
 const spawn = (execArgv: string[] = []): Promise<Process> => spawnChild('persistence', { execArgv })
 const spawnRedis = (): Promise<Server> => startRedis({ fsync: 'everysec', directory })
-const fill = (keys: number): Writes => ({ first: 0, count: keys, keys })
+const fill = (keys: number): WriteRange => ({ first: 0, count: keys, keys })
 
-async function throughput(): Promise<Figure[]> {
+async function measureThroughput(): Promise<MetricResult[]> {
   const count = scaled(300_000)
   const [warmUp, writes] = withWarmUp(count, 'new keys')
 
@@ -77,15 +83,15 @@ async function throughput(): Promise<Figure[]> {
   ]
 }
 
-async function restart(): Promise<Figure[]> {
+async function measureRestart(): Promise<MetricResult[]> {
   type Restart = RoundResults<'logMs' | 'compactedMs' | 'bytes'>
-  const writes = fill(usualKeys)
+  const writes = fill(smallKeyCount)
 
   async function ours(): Promise<Restart> {
-    await save(writes)
+    await writeAndCrash(writes)
     return {
       logMs: await restartPeer(writes),
-      bytes: directoryBytes(directory) / usualKeys,
+      bytes: directoryBytes(directory) / smallKeyCount,
       compactedMs: await restartPeer(writes),
     }
   }
@@ -98,13 +104,13 @@ async function restart(): Promise<Figure[]> {
     const logMs = await restartRedis(client, writes)
     const compactedMs = await restartRedis(client, writes)
     await client.end()
-    return { logMs, bytes: directoryBytes(directory) / usualKeys, compactedMs }
+    return { logMs, bytes: directoryBytes(directory) / smallKeyCount, compactedMs }
   }
 
   const columns = await runInterleaved(args, { ours: freshEachRound(ours), redisAof: freshEachRound(redis) }, rounds(5))
   return [
     {
-      name: `restart after a kill, ${formatNumber(usualKeys)} keys`,
+      name: `restart after a kill, ${formatNumber(smallKeyCount)} keys`,
       unit: 'ms',
       ...columns('logMs'),
       note: 'from spawning the process until the data is readable',
@@ -114,13 +120,13 @@ async function restart(): Promise<Figure[]> {
   ]
 }
 
-async function growth(): Promise<Figure[]> {
+async function measureGrowth(): Promise<MetricResult[]> {
   const units = { 'load time': 'µs', 'load CPU': 'µs', directory: 'bytes', memory: 'bytes', 'peak RSS': 'bytes' }
   type Metric = keyof typeof units
   const metrics = Object.keys(units) as Metric[]
 
   async function load(keys: number): Promise<Record<Metric, number>> {
-    await save(fill(keys))
+    await writeAndCrash(fill(keys))
     const savedBytes = directoryBytes(directory)
     const reader = await spawn(['--expose-gc'])
     const [usedBefore, peakBefore] = [await reader.call('usedBytes'), await reader.call('peakBytes')]
@@ -139,7 +145,7 @@ async function growth(): Promise<Figure[]> {
   }
 
   async function ours(): Promise<RoundResults<string>> {
-    const [usual, many] = [await load(usualKeys), await load(manyKeys)]
+    const [usual, many] = [await load(smallKeyCount), await load(largeKeyCount)]
     return Object.fromEntries(
       metrics.flatMap((name) => [
         [name, many[name]],
@@ -150,12 +156,12 @@ async function growth(): Promise<Figure[]> {
 
   const columns = await runInterleaved(args, { ours: freshEachRound(ours) }, rounds(3))
   return metrics.flatMap((name) => [
-    { name: `${name} per key, ${formatNumber(manyKeys)} keys`, unit: units[name], ...columns(name) },
-    { name: `${name} per key, relative to ${formatNumber(usualKeys)}`, unit: 'times', ...columns(`${name} ratio`) },
+    { name: `${name} per key, ${formatNumber(largeKeyCount)} keys`, unit: units[name], ...columns(name) },
+    { name: `${name} per key, relative to ${formatNumber(smallKeyCount)}`, unit: 'times', ...columns(`${name} ratio`) },
   ])
 }
 
-async function stalls(): Promise<Figure[]> {
+async function measureStalls(): Promise<MetricResult[]> {
   const phases = ['writing without the option', 'writing', 'compacting', 'loading'] as const
 
   async function startWatched(persistShared: string | false): Promise<Process> {
@@ -167,7 +173,7 @@ async function stalls(): Promise<Figure[]> {
   }
 
   async function ours(): Promise<RoundResults<(typeof phases)[number]>> {
-    let writes = fill(manyKeys)
+    let writes = fill(largeKeyCount)
     const plain = await startWatched(false)
     await plain.call('longestStall')
     await plain.call('write', writes)
@@ -182,8 +188,8 @@ async function stalls(): Promise<Figure[]> {
     // Compaction replaces the file, so keys are overwritten until the old one is gone.
     const oldFiles = readdirSync(directory)
     while (readdirSync(directory).some((name) => oldFiles.includes(name))) {
-      writes = { first: writes.first + writes.count, count: manyKeys / 10, keys: manyKeys }
-      if (writes.first > 10 * manyKeys) throw new Error(`the file was not compacted after ${writes.first} writes`)
+      writes = { first: writes.first + writes.count, count: largeKeyCount / 10, keys: largeKeyCount }
+      if (writes.first > 10 * largeKeyCount) throw new Error(`the file was not compacted after ${writes.first} writes`)
       await writer.call('write', writes)
     }
     const compacting = await writer.call('longestStall')
@@ -200,14 +206,14 @@ async function stalls(): Promise<Figure[]> {
   return phases.map((phase) => ({ name: `longest event-loop block, ${phase}`, unit: 'ms', ...columns(phase) }))
 }
 
-async function cpu(): Promise<Figure[]> {
+async function measureCpu(): Promise<MetricResult[]> {
   const workloads: Record<string, Workload> = {
     'distinct keys': { target: 'new keys', count: scaled(200_000) },
     'distinct keys, two peers': { target: 'new keys', count: scaled(200_000), hasReplica: true },
     'hot key': { target: 'one key', count: scaled(500_000) },
     'hot key, 100 writes/s': { target: 'one key', count: scaled(400), delayMs: 10 },
   }
-  const figures: Figure[] = []
+  const results: MetricResult[] = []
   for (const [name, workload] of Object.entries(workloads)) {
     const measure = async (round: number): Promise<RoundResults<'with' | 'without' | 'ratio'>> => {
       const taken = { with: NaN, without: NaN }
@@ -218,12 +224,12 @@ async function cpu(): Promise<Figure[]> {
       return { ...taken, ratio: taken.with / taken.without }
     }
     const columns = await runInterleaved(args, { ours: async () => ({ measure }) }, rounds(5))
-    figures.push(
+    results.push(
       { name: `${name}: CPU per write without the option`, unit: 'µs', ...columns('without') },
       { name: `${name}: with the option`, unit: 'times', ...columns('ratio') },
     )
   }
-  return figures
+  return results
 }
 
 interface Workload {
@@ -251,7 +257,7 @@ async function cpuUsPerWrite(workload: Workload, persistShared: string | false):
   return (cpuMs * 1_000) / count
 }
 
-function withWarmUp(count: number, target: Workload['target']): [warmUp: Writes, measured: Writes] {
+function withWarmUp(count: number, target: Workload['target']): [warmUp: WriteRange, measured: WriteRange] {
   const first = scaled(50_000)
   const keys = target === 'one key' ? 1 : first + count
   return [
@@ -268,14 +274,14 @@ async function startEmpty(persistShared: string | false = directory): Promise<Pr
 }
 
 /** Leaves the directory as a crash after these writes would. */
-async function save(writes: Writes): Promise<void> {
+async function writeAndCrash(writes: WriteRange): Promise<void> {
   const writer = await startEmpty()
   await writer.call('write', writes)
   await kill(writer)
 }
 
 /** Returns the milliseconds until a new process has loaded the directory. Also verifies and compacts the data. */
-async function restartPeer(writes: Writes): Promise<number> {
+async function restartPeer(writes: WriteRange): Promise<number> {
   const started = now()
   const reader = await spawn()
   await reader.call('start', directory)
@@ -287,14 +293,14 @@ async function restartPeer(writes: Writes): Promise<number> {
 }
 
 /** The Redis equivalent of {@link restartPeer}. */
-async function restartRedis(client: Process, writes: Writes): Promise<number> {
+async function restartRedis(client: Process, writes: WriteRange): Promise<number> {
   const started = now()
   const server = await spawnRedis()
   try {
-    await untilLoaded(server.port)
+    await waitForRedisLoad(server.port)
     const ms = now() - started
     await client.call('verifyRedis', server.port, writes)
-    await rewriteLog(server.port)
+    await compactAppendOnlyFile(server.port)
     return ms
   } finally {
     await server.end()
@@ -311,7 +317,7 @@ function emptyDirectory(): void {
   for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true })
 }
 
-const figures: Figure[] = []
-for (const [name, measure] of Object.entries(parts)) if (args.runsPart(name)) figures.push(...(await measure()))
-report('persistence', figures, args)
+const results: MetricResult[] = []
+for (const [name, measure] of Object.entries(parts)) if (args.runsPart(name)) results.push(...(await measure()))
+report('persistence', results, args)
 process.exit()

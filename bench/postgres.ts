@@ -9,7 +9,7 @@
 import type { PostgresCommands } from './children/postgres.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { queryOne, startPostgres } from './lib/postgres-server.js'
-import { readArguments, report, log, type Figure } from './lib/report.js'
+import { readArguments, report, log, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
@@ -42,9 +42,9 @@ function note(name: Name, quantity: Metric, value: number): void {
   log(`${name}: ${quantity} ${Number(value.toPrecision(3))}`)
 }
 
-async function startProcess(name: Name, url: string, isWorker: boolean, recoversSoon = false): Promise<Process> {
+async function startProcess(name: Name, url: string, isWorker: boolean, fastRecovery = false): Promise<Process> {
   const child = await spawnChild<PostgresCommands>('postgres')
-  await child.call('open', name, url, isWorker, recoversSoon)
+  await child.call('open', name, url, isWorker, fastRecovery)
   return child
 }
 
@@ -76,9 +76,9 @@ interface SystemUnderTest {
 
 async function measureRate(
   { name, url, producer, worker, jobs }: SystemUnderTest,
-  way: 'single' | 'batched',
+  mode: 'single' | 'batched',
 ): Promise<void> {
-  const count = jobs[way]
+  const count = jobs[mode]
   // Warm up first, because the pools closed their connections while the other systems were being measured.
   const warm = (await worker.call('done')) + inflight
   await producer.call('store', inflight, inflight)
@@ -86,14 +86,14 @@ async function measureRate(
   await sleep(100)
   const [before, statements] = [await worker.call('done'), await countStatements(url)]
   const startedAt = now()
-  await (way === 'single' ? producer.call('store', count, inflight) : producer.call('storeBatches', count, batchSize))
+  await (mode === 'single' ? producer.call('store', count, inflight) : producer.call('storeBatches', count, batchSize))
   await until(`${name} has done all`, async () => (await worker.call('done')) >= before + count, 120_000)
   const perMs = count / ((await worker.call('last')).at - startedAt)
-  jobs[way] = Math.max(batchSize, Math.round(perMs * roundMs))
-  note(name, way, perMs * 1_000)
+  jobs[mode] = Math.max(batchSize, Math.round(perMs * roundMs))
+  note(name, mode, perMs * 1_000)
   // Wait for the outcomes of the last jobs to be stored.
   await sleep(200)
-  if (way === 'single') note(name, 'statements', ((await countStatements(url)) - statements) / count)
+  if (mode === 'single') note(name, 'statements', ((await countStatements(url)) - statements) / count)
 }
 
 /** Runs jobs one at a time, so that V8 compiles their code and PostgreSQL caches their query plans. */
@@ -103,7 +103,7 @@ async function warmUpSingleJobs({ name, producer, worker }: SystemUnderTest): Pr
   await until(`${name} is warm`, async () => (await worker.call('done')) >= count, 120_000)
 }
 
-async function measureDelay({ name, producer, worker }: SystemUnderTest): Promise<void> {
+async function measureJobLatency({ name, producer, worker }: SystemUnderTest): Promise<void> {
   const delays: number[] = []
   for (let i = 0; i < (args.quick ? 3 : 15); i++) {
     const before = await worker.call('done')
@@ -162,24 +162,24 @@ async function measureLock(): Promise<void> {
   await successor.end()
 }
 
-const sides: SystemUnderTest[] = []
+const systems: SystemUnderTest[] = []
 for (const name of names) {
   const url = await server.createDatabase()
   const [worker, producer] = [await startProcess(name, url, true), await startProcess(name, url, false)]
-  sides.push({ name, url, worker, producer, jobs: { single: batchSize, batched: batchSize } })
+  systems.push({ name, url, worker, producer, jobs: { single: batchSize, batched: batchSize } })
 }
-if (args.runsPart('delay')) for (const side of sides) await warmUpSingleJobs(side)
+if (args.runsPart('delay')) for (const system of systems) await warmUpSingleJobs(system)
 // The first round is a warm-up. The systems are interleaved, and each round starts with a different one.
 for (let round = 0; round <= repetitions; round++) {
-  for (const side of sides) {
-    if (args.runsPart('rates')) for (const way of ['single', 'batched'] as const) await measureRate(side, way)
-    if (args.runsPart('delay')) await measureDelay(side)
+  for (const system of systems) {
+    if (args.runsPart('rates')) for (const mode of ['single', 'batched'] as const) await measureRate(system, mode)
+    if (args.runsPart('delay')) await measureJobLatency(system)
   }
-  sides.push(...sides.splice(0, 1))
+  systems.push(...systems.splice(0, 1))
   if (round === 0) results.clear()
 }
-if (args.runsPart('idle')) await Promise.all(sides.map(measureIdle))
-await endAll(sides.flatMap(({ producer, worker }) => [producer, worker]))
+if (args.runsPart('idle')) await Promise.all(systems.map(measureIdle))
+await endAll(systems.flatMap(({ producer, worker }) => [producer, worker]))
 
 // The alternatives recover slowly and are idle in the meantime, so they all wait concurrently with this library's
 // rounds.
@@ -194,7 +194,7 @@ if (recovering.includes('ours')) {
 await alternativesRecovered
 await server.end()
 
-function measured(quantity: Metric): Pick<Figure, 'ours' | 'rivals'> {
+function getMetricStats(quantity: Metric): Pick<MetricResult, 'ours' | 'rivals'> {
   const rivals = names
     .filter((name) => name !== 'ours')
     .map((name) => [name, summarize(valuesOf(name, quantity))] as const)
@@ -211,35 +211,35 @@ report(
       name: 'jobs, a call for each',
       unit: '1/s',
       better: 'more',
-      ...measured('single'),
+      ...getMetricStats('single'),
       note: `${inflight} calls at a time, from the first call until the last handler begins`,
     },
-    { name: 'statements for each job', unit: 'statements', ...measured('statements') },
+    { name: 'statements for each job', unit: 'statements', ...getMetricStats('statements') },
     {
       id: 'batches',
       name: `jobs in batches of ${batchSize}`,
       unit: '1/s',
       better: 'more',
-      ...measured('batched'),
+      ...getMetricStats('batched'),
       note: 'the rivals by their calls for batches; ours by calls in one turn. Graphile Worker keeps no outcome',
     },
     {
       id: 'delay',
       name: 'from the call to the handler',
       unit: 'ms',
-      ...measured('delay'),
+      ...getMetricStats('delay'),
       note: 'one job at a time',
     },
     {
       name: 'statements of an idle worker',
       unit: '1/s',
-      ...measured('idle'),
+      ...getMetricStats('idle'),
     },
-    { name: 'connections of an idle worker', unit: 'count', ...measured('connections') },
+    { name: 'connections of an idle worker', unit: 'count', ...getMetricStats('connections') },
     {
       name: 'job of a killed worker begins again',
       unit: 'ms',
-      ...measured('recovery'),
+      ...getMetricStats('recovery'),
       gaveUp: Object.fromEntries(unrecovered.map((name) => [name, `not within ${recoveryTimeoutMs / 1_000} s`])),
       note:
         'BullMQ with its defaults; pg-boss with its shortest heartbeat of 10 s and a check every 5 s; ' +

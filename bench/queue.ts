@@ -12,7 +12,7 @@ import { spawnChildren, type Child } from './lib/child.js'
 import { createTempDir } from './lib/directories.js'
 import { runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startServer, startRedis, type Server } from './lib/servers.js'
 import { now, sleep, until } from './lib/time.js'
 import { readProcessUsage } from './lib/usage.js'
@@ -68,19 +68,19 @@ async function bullmq(): Promise<Contender<Metric>> {
   return { measure: () => measure(client, worker), processes: [client, worker, redis] }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const [part, where, startOurs] of [
   ['folder', 'in a folder', () => ours(`file://${createTempDir()}/queue`)],
   ['jetstream', 'on JetStream', onJetStream],
 ] as const) {
   if (!args.runsPart(part)) continue
   const columns = await runInterleaved(args, { ours: startOurs, bullmq }, { rounds, warmUps: 1 })
-  figures.push(
+  results.push(
     { id: part, name: `jobs ${where}, each waited for`, unit: '1/s', better: 'more', ...columns('awaited') },
     { name: `CPU of client and worker for each, ${where}`, unit: 'µs', ...columns('cpu') },
     { name: `jobs ${where}, not waited for`, unit: '1/s', better: 'more', ...columns('unawaited') },
   )
 }
 
-report('queue', figures, args)
+report('queue', results, args)
 process.exit()

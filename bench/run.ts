@@ -19,7 +19,7 @@ import { log } from './lib/report.js'
 import { installAlternatives } from './lib/alternatives.js'
 import { formatTextTable } from './lib/table.js'
 import { groupRows, measureGroup, currentCommit } from './results/measure.js'
-import { updateReadmeFigures, renderResultsPage } from './results/pages.js'
+import { updateReadmeResults, renderResultsPage } from './results/pages.js'
 import { rows } from './results/rows.js'
 import { readResults } from './results/stored.js'
 
@@ -71,6 +71,6 @@ function writeOutputs(): void {
   writeFileSync(join(target, 'bench/RESULTS.md'), renderResultsPage(results))
   writeFileSync(
     join(target, 'README.md'),
-    updateReadmeFigures(readFileSync(join(repoRoot, 'README.md'), 'utf8'), results),
+    updateReadmeResults(readFileSync(join(repoRoot, 'README.md'), 'utf8'), results),
   )
 }

@@ -14,7 +14,7 @@ import { flood } from './lib/load-generator.js'
 import { spawnChild } from './lib/child.js'
 import { runInterleaved, type Contender } from './lib/interleave.js'
 import { startPostgres } from './lib/postgres-server.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 
 const args = readArguments(['one', 'many'])
 const roundMs = args.quick ? 200 : 600
@@ -42,9 +42,12 @@ async function visit(port: number, route: Route, visitor: Visitor): Promise<void
   if (body !== `${visitor.writes} writes`) throw new Error(`a session must have ${visitor.writes} writes, got ${body}`)
 }
 
-async function contender(side: Parameters<SessionsCommands['listen']>[0], inflight: number): Promise<Contender<Route>> {
+async function startContender(
+  system: Parameters<SessionsCommands['listen']>[0],
+  inflight: number,
+): Promise<Contender<Route>> {
   const child = await spawnChild<SessionsCommands>('sessions')
-  const port = await child.call('listen', side, await server.createDatabase())
+  const port = await child.call('listen', system, await server.createDatabase())
   const waiting = Array.from({ length: visitorCount }, (): Visitor => ({ cookie: '', writes: 0 }))
   // Each visitor only has one request in flight, because otherwise the later of two saves would overwrite the other.
   const visitNext = async (route: Route): Promise<void> => {
@@ -63,18 +66,18 @@ async function contender(side: Parameters<SessionsCommands['listen']>[0], inflig
   return { measure: async () => ({ read: await rate('read'), write: await rate('write') }), processes: [child] }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const [part, inflight] of Object.entries({ one: 1, many: 64 })) {
   if (!args.runsPart(part)) continue
-  const sides = (['ours', 'pgSessions', 'pgSessionsUntouched'] as const).map(
-    (side) => [side, () => contender(side, inflight)] as const,
+  const starters = (['ours', 'pgSessions', 'pgSessionsUntouched'] as const).map(
+    (system) => [system, () => startContender(system, inflight)] as const,
   )
-  const columns = await runInterleaved<Route>(args, Object.fromEntries(sides), {
+  const columns = await runInterleaved<Route>(args, Object.fromEntries(starters), {
     rounds: args.repetitions ?? 5,
     warmUps: 2,
   })
   for (const id of ['read', 'write'] as const) {
-    figures.push({
+    results.push({
       id,
       name: `requests that ${id}, ${inflight} at a time`,
       unit: '1/s',
@@ -84,5 +87,5 @@ for (const [part, inflight] of Object.entries({ one: 1, many: 64 })) {
   }
 }
 await server.end()
-report('sessions', figures, args)
+report('sessions', results, args)
 process.exit()

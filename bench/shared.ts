@@ -11,7 +11,7 @@ import type { SharedCommands, SharingMethod } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
 import { runInterleaved, type Contender } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { startRedis } from './lib/servers.js'
 import { sleep, until, type Elapsed } from './lib/time.js'
@@ -38,7 +38,7 @@ async function startPeers(children: readonly Child<SharedCommands>[]): Promise<v
 }
 
 /** Measures how much memory and traffic 5,000 values add across 20 processes. */
-async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memory: number; traffic: number }> {
+async function measureCost(method: 'set' | 'map', writers: number): Promise<{ memory: number; traffic: number }> {
   const values = 5_000
   const children = await spawnChildren<SharedCommands>(20, 'shared', { execArgv: ['--expose-gc'] })
   const total = async () =>
@@ -52,7 +52,7 @@ async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memor
   await sleep(3_000)
   const before = await total()
   const share = values / writers
-  await Promise.all(children.slice(0, writers).map((child, i) => child.call('fill', way, i * share, share)))
+  await Promise.all(children.slice(0, writers).map((child, i) => child.call('fill', method, i * share, share)))
   await sleep(3_000)
   await until(
     'all have the values',
@@ -65,7 +65,7 @@ async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memor
   return { memory: after.memory - before.memory, traffic: after.traffic - before.traffic }
 }
 
-async function compareCosts(writers: number): Promise<Figure[]> {
+async function compareCosts(writers: number): Promise<MetricResult[]> {
   const ratios = { memory: [] as number[], traffic: [] as number[] }
   const costs = ['memory', 'traffic'] as const
   for (let round = 0; round < (args.quick ? 1 : 3); round++) {
@@ -84,7 +84,7 @@ async function compareCosts(writers: number): Promise<Figure[]> {
  * Measures the initial sync time for 100,000 keys and for as many map entries, alternately. `ratios` has the ratio of
  * the two times in each round.
  */
-async function measureJoins(
+async function measureInitialSyncs(
   fullRounds: number,
   listens: boolean,
   prefix = '',
@@ -92,12 +92,12 @@ async function measureJoins(
   const count = 100_000
   const durations = { set: [] as Elapsed[], map: [] as Elapsed[] }
   for (let round = 0; round < (args.quick ? 1 : fullRounds); round++) {
-    for (const way of round % 2 === 0 ? (['set', 'map'] as const) : (['map', 'set'] as const)) {
+    for (const method of round % 2 === 0 ? (['set', 'map'] as const) : (['map', 'set'] as const)) {
       const [ownerPort = 0, port = 0] = await freePorts(2)
       const owner = await spawnChild<SharedCommands>('shared')
-      await owner.call('own', way, ownerPort, count, prefix)
+      await owner.call('own', method, ownerPort, count, prefix)
       const joiner = await spawnChild<SharedCommands>('shared')
-      durations[way].push(await joiner.call('join', way, port, `127.0.0.1:${ownerPort}`, count, listens))
+      durations[method].push(await joiner.call('join', method, port, `127.0.0.1:${ownerPort}`, count, listens))
       await endAll([owner, joiner])
     }
   }
@@ -106,16 +106,16 @@ async function measureJoins(
 
 async function measurePropagationMs(
   children: readonly Child<SharedCommands>[],
-  way: SharingMethod,
+  method: SharingMethod,
   n: number,
 ): Promise<number> {
-  const value = `${way} ${n} `.padEnd(100, '.')
+  const value = `${method} ${n} `.padEnd(100, '.')
   await Promise.all(children.map((child) => child.call('listenFor', value)))
   await sleep(20 + Math.random() * 100)
-  const startedAt = await (children[n % size] as Child<SharedCommands>).call('write', way, value)
+  const startedAt = await (children[n % size] as Child<SharedCommands>).call('write', method, value)
   await sleep(100)
   // A Redis client also receives its own message.
-  const wanted = way === 'redis' ? size : size - 1
+  const wanted = method === 'redis' ? size : size - 1
   let last = 0
   await until(
     `value ${n} arrives`,
@@ -130,13 +130,13 @@ async function measurePropagationMs(
   return last - startedAt
 }
 
-async function compareSpread(): Promise<Figure> {
+async function comparePropagation(): Promise<MetricResult> {
   const children = await spawnChildren<SharedCommands>(size, 'shared')
   await startPeers(children)
-  const measureBy = (way: SharingMethod) => async (round: number) => {
+  const measureBy = (method: SharingMethod) => async (round: number) => {
     const times: number[] = []
     for (let n = round * writesPerRound; times.length < writesPerRound; n++)
-      times.push(await measurePropagationMs(children, way, n))
+      times.push(await measurePropagationMs(children, method, n))
     return { ms: summarize(times)?.median ?? NaN }
   }
   const redis = async (): Promise<Contender<'ms'>> => {
@@ -151,10 +151,10 @@ async function compareSpread(): Promise<Figure> {
   return { id: 'spread', name: `an entry until the last of ${size} processes knows`, unit: 'ms', ...columns('ms') }
 }
 
-async function compareJoins(): Promise<Figure[]> {
-  const joined = await measureJoins(21, false)
-  const cyrillic = await measureJoins(11, false, 'ключ ')
-  const heard = await measureJoins(11, true)
+async function compareInitialSyncs(): Promise<MetricResult[]> {
+  const joined = await measureInitialSyncs(21, false)
+  const cyrillic = await measureInitialSyncs(11, false, 'ключ ')
+  const heard = await measureInitialSyncs(11, true)
   return [
     { name: 'start until 100,000 entries are known', unit: 'ms', ours: summarize(joined.map.map(({ ms }) => ms)) },
     { name: 'CPU of the newcomer', unit: 'ms', ours: summarize(joined.map.map(({ cpuMs }) => cpuMs)) },
@@ -164,9 +164,9 @@ async function compareJoins(): Promise<Figure[]> {
   ]
 }
 
-const figures: Figure[] = []
-if (args.runsPart('spread')) figures.push(await compareSpread())
-if (args.runsPart('join')) figures.push(...(await compareJoins()))
-if (args.runsPart('cost')) figures.push(...(await compareCosts(1)), ...(await compareCosts(20)))
-report('shared', figures, args)
+const results: MetricResult[] = []
+if (args.runsPart('spread')) results.push(await comparePropagation())
+if (args.runsPart('join')) results.push(...(await compareInitialSyncs()))
+if (args.runsPart('cost')) results.push(...(await compareCosts(1)), ...(await compareCosts(20)))
+report('shared', results, args)
 process.exit()

@@ -16,7 +16,7 @@ const peersLabel = `${peers.toLocaleString('en')} peers`
 const command = ['--import', 'tsx', 'lib/cli/main.ts', 'simulate', 'idle', '--seconds', '10', '--json']
 
 /** The fields of the scenario's output that this benchmark uses. */
-interface Outcome {
+interface SimulationOutput {
   readonly wallVirtualSecondsPerSecond: number
   readonly wallVirtualSecondsPerCpuSecond: number
   readonly wallMs: number
@@ -31,7 +31,7 @@ const outcomes = Array.from(
         encoding: 'utf8',
         stdio: ['ignore', 'pipe', 'ignore'],
       }),
-    ) as Outcome,
+    ) as SimulationOutput,
 )
 
 report(

@@ -8,15 +8,15 @@
  */
 import type { SocketIOCommands } from './children/socketio.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { runInterleaved, type Columns, type Contender, type RoundResults } from './lib/interleave.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { runInterleaved, type GetMetricStats, type Contender, type RoundResults } from './lib/interleave.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { startRedis, type Server } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
 
 const args = readArguments(['flood', 'delay', 'death', 'stall'])
 const packets = args.quick ? 5_000 : 30_000
-const ticks = args.quick ? 50 : 200
+const latencyPacketCount = args.quick ? 50 : 200
 const stallMs = 2_000
 
 type Process = Child<SocketIOCommands>
@@ -49,7 +49,7 @@ async function startDeployment<Metric extends string>(
   }
 }
 
-function compare<Metric extends string>(measure: Measure<Metric>, rounds: number): Promise<Columns<Metric>> {
+function compare<Metric extends string>(measure: Measure<Metric>, rounds: number): Promise<GetMetricStats<Metric>> {
   const seeds: string[] = []
   const startOurs = async (server: Process): Promise<{ port: number }> => {
     const started = await server.call('ours', seeds)
@@ -60,8 +60,8 @@ function compare<Metric extends string>(measure: Measure<Metric>, rounds: number
     const redis = await startRedis()
     return startDeployment((server) => server.call('redis', redis.port), measure, redis)
   }
-  const sides = { ours: () => startDeployment(startOurs, measure), redisAdapter }
-  return runInterleaved(args, sides, { rounds: args.repetitions ?? rounds, warmUps: 1 })
+  const starters = { ours: () => startDeployment(startOurs, measure), redisAdapter }
+  return runInterleaved(args, starters, { rounds: args.repetitions ?? rounds, warmUps: 1 })
 }
 
 /** Broadcasts from one server, and measures until the clients of all servers have received every packet. */
@@ -85,7 +85,7 @@ async function measureThroughput({ clients, servers }: Deployment): Promise<Roun
 
 /** Measures the latency of individual packets to the other servers' clients. */
 async function measureLatency({ clients, servers }: Deployment): Promise<RoundResults<'ms'>> {
-  await servers[0]!.call('tick', ticks)
+  await servers[0]!.call('tick', latencyPacketCount)
   await sleep(100)
   const delays = (await clients.call('received')).slice(1).flatMap((each) => each.delays)
   return { ms: summarize(delays)!.median }
@@ -121,10 +121,10 @@ async function measureCrash({ servers, add }: Deployment): Promise<RoundResults<
   return sockets < 0 ? { old, failed: 1 } : { old, failed: 0, ms }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 if (args.runsPart('flood')) {
   const columns = await compare(measureThroughput, 9)
-  figures.push(
+  results.push(
     {
       id: 'flood',
       name: 'broadcasts to the clients of three servers',
@@ -137,11 +137,11 @@ if (args.runsPart('flood')) {
 }
 if (args.runsPart('delay')) {
   const columns = await compare(measureLatency, 5)
-  figures.push({ name: 'one broadcast to a client of another server', unit: 'ms', ...columns('ms') })
+  results.push({ name: 'one broadcast to a client of another server', unit: 'ms', ...columns('ms') })
 }
 if (args.runsPart('death')) {
   const columns = await compare(measureCrash, 5)
-  figures.push(
+  results.push(
     { name: 'fetchSockets right after a SIGKILL of another server', unit: 'ms', ...columns('ms') },
     { name: 'failures of that call, in each round', unit: 'count', ...columns('failed') },
     { name: 'old packets at a new server', unit: 'count', ...columns('old') },
@@ -149,7 +149,7 @@ if (args.runsPart('death')) {
 }
 if (args.runsPart('stall')) {
   const name = `packets missed or out of order, when a server stood still for ${stallMs / 1_000} s`
-  figures.push({ name, unit: 'count', ...(await compare(measureStall, 1))('missed') })
+  results.push({ name, unit: 'count', ...(await compare(measureStall, 1))('missed') })
 }
-report('socketio', figures, args)
+report('socketio', results, args)
 process.exit()

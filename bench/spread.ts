@@ -8,9 +8,14 @@
  * ```
  */
 import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
-import { readArguments, report, type Figure } from './lib/report.js'
+import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
-import { moleculerCluster, peerCluster, serfCluster, type SpreadCluster } from './lib/spread-clusters.js'
+import {
+  createMoleculerCluster,
+  createPeerCluster,
+  createSerfCluster,
+  type PropagationCluster,
+} from './lib/spread-clusters.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments(['new-8', 'new-32', 'new-60', 'warm-8', 'warm-32', 'apart-8'])
@@ -34,7 +39,7 @@ async function pollForTime(getTime: () => Promise<number | undefined>, ms: numbe
   return Infinity
 }
 
-async function formCluster(cluster: SpreadCluster): Promise<RoundResults<'join' | 'cpu'>> {
+async function formCluster(cluster: PropagationCluster): Promise<RoundResults<'join' | 'cpu'>> {
   const before = await cluster.cpuMs()
   const startedAt = await cluster.join()
   const join = (await pollForTime(() => cluster.joinedAt(), joinTimeoutMs)) - startedAt
@@ -44,22 +49,22 @@ async function formCluster(cluster: SpreadCluster): Promise<RoundResults<'join' 
   return { join, cpu }
 }
 
-async function medianSetMs(cluster: SpreadCluster, first: number): Promise<number> {
+async function medianSetMs(cluster: PropagationCluster, first: number): Promise<number> {
   const times: number[] = []
   for (let n = first; n < first + setsPerRound; n++) {
     await cluster.prepare(n)
     // Use the same delay for all systems, because a core that has been idle for longer wakes up more slowly.
     await sleep(20 + Math.random() * 200)
     // Wait for the typical duration before polling, because the processes need the CPU to propagate the value.
-    const said = await cluster.publish(n, 150)
-    times.push((await pollForTime(() => cluster.receivedAt(n), valueTimeoutMs)) - said)
+    const publishedAt = await cluster.publish(n, 150)
+    times.push((await pollForTime(() => cluster.receivedAt(n), valueTimeoutMs)) - publishedAt)
   }
   const median = summarize(times)?.median ?? NaN
   if (median === Infinity) throw new Error(`half of the values took over ${valueTimeoutMs / 1_000} s`)
   return median
 }
 
-async function measureNew(cluster: SpreadCluster): Promise<RoundResults<'join' | 'cpu' | 'set'>> {
+async function measureNewCluster(cluster: PropagationCluster): Promise<RoundResults<'join' | 'cpu' | 'set'>> {
   try {
     return { ...(await formCluster(cluster)), set: await medianSetMs(cluster, 0) }
   } finally {
@@ -67,7 +72,7 @@ async function measureNew(cluster: SpreadCluster): Promise<RoundResults<'join' |
   }
 }
 
-async function warmUp(cluster: SpreadCluster, values = warmUpSets): Promise<Contender<'set'>> {
+async function warmUp(cluster: PropagationCluster, values = warmUpSets): Promise<Contender<'set'>> {
   await formCluster(cluster)
   for (let n = 0; n < values; n++) await cluster.publish(n, 1)
   if (values > 0) await sleep(4_000)
@@ -77,19 +82,19 @@ async function warmUp(cluster: SpreadCluster, values = warmUpSets): Promise<Cont
   }
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 for (const size of [8, 32, 60].filter((each) => args.runsPart(`new-${each}`))) {
   const columns = await runInterleaved(
     args,
     {
-      ours: freshEachRound(() => peerCluster('ours', size).then(measureNew)),
-      original: freshEachRound(() => peerCluster('original', size).then(measureNew)),
-      moleculerTcp: freshEachRound(() => moleculerCluster(size).then(measureNew)),
-      serf: freshEachRound(() => serfCluster(size, 'first').then(measureNew)),
+      ours: freshEachRound(() => createPeerCluster('ours', size).then(measureNewCluster)),
+      original: freshEachRound(() => createPeerCluster('original', size).then(measureNewCluster)),
+      moleculerTcp: freshEachRound(() => createMoleculerCluster(size).then(measureNewCluster)),
+      serf: freshEachRound(() => createSerfCluster(size, 'first').then(measureNewCluster)),
     },
     { rounds: args.repetitions ?? 3 },
   )
-  figures.push(
+  results.push(
     {
       name: `start until all ${size} know each other`,
       unit: 'ms',
@@ -103,22 +108,25 @@ for (const size of [8, 32, 60].filter((each) => args.runsPart(`new-${each}`))) {
 for (const size of [8, 32].filter((each) => args.runsPart(`warm-${each}`))) {
   const columns = await runInterleaved(
     args,
-    { ours: () => peerCluster('ours', size).then(warmUp), moleculerTcp: () => moleculerCluster(size).then(warmUp) },
+    {
+      ours: () => createPeerCluster('ours', size).then(warmUp),
+      moleculerTcp: () => createMoleculerCluster(size).then(warmUp),
+    },
     { rounds: args.repetitions ?? 15 },
   )
-  figures.push({ id: `warm-${size}`, name: `a value until the last of ${size} knows`, unit: 'ms', ...columns('set') })
+  results.push({ id: `warm-${size}`, name: `a value until the last of ${size} knows`, unit: 'ms', ...columns('set') })
 }
 if (args.runsPart('apart-8')) {
   // Skip the warm-up, because 2,000 values would still be in Serf's queue during the rounds.
   const columns = await runInterleaved(
     args,
     {
-      ours: async () => warmUp(await peerCluster('ours', 8, 1), 0),
-      serf: async () => warmUp(await serfCluster(8, 'all'), 0),
+      ours: async () => warmUp(await createPeerCluster('ours', 8, 1), 0),
+      serf: async () => warmUp(await createSerfCluster(8, 'all'), 0),
     },
     { rounds: args.repetitions ?? 5 },
   )
-  figures.push({ id: 'apart-8', name: 'a value until the last of 8 processes knows', unit: 'ms', ...columns('set') })
+  results.push({ id: 'apart-8', name: 'a value until the last of 8 processes knows', unit: 'ms', ...columns('set') })
 }
-report('spread', figures, args)
+report('spread', results, args)
 process.exit()

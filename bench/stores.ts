@@ -14,7 +14,7 @@ import type { StoresCommands } from './children/stores.js'
 import { spawnChild } from './lib/child.js'
 import { type Contender, runInterleaved, type Starters, type RoundResults } from './lib/interleave.js'
 import { startPostgres } from './lib/postgres-server.js'
-import { type Figure, readArguments, report } from './lib/report.js'
+import { type MetricResult, readArguments, report } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 
 const args = readArguments(['postgres', 'keyv', 'folder', 'counts'])
@@ -35,7 +35,7 @@ const names: Metric[] = ['reads', 'writes', 'read', 'write']
 if (args.runsPart('keyv')) names.push('fourReads', 'fourWrites')
 if (args.runsPart('counts')) names.push('counts', 'hot')
 
-async function contender(...openArgs: Parameters<StoresCommands['open']>): Promise<Contender<Metric>> {
+async function startContender(...openArgs: Parameters<StoresCommands['open']>): Promise<Contender<Metric>> {
   const child = await spawnChild<StoresCommands>('stores')
   await child.call('open', ...openArgs)
   const measure = async (): Promise<RoundResults<Metric>> => {
@@ -52,14 +52,14 @@ async function contender(...openArgs: Parameters<StoresCommands['open']>): Promi
 
 const onRedis = (fsync: 'never' | 'always') => async (): Promise<Contender<Metric>> => {
   const server = await startRedis({ fsync })
-  const { measure, processes = [] } = await contender('redis', String(server.port))
+  const { measure, processes = [] } = await startContender('redis', String(server.port))
   return { measure, processes: [...processes, server] }
 }
 
-async function measureFigures(title: string, starters: Starters<Metric>): Promise<Figure[]> {
+async function measureAllMetrics(title: string, starters: Starters<Metric>): Promise<MetricResult[]> {
   const columns = await runInterleaved(args, starters, { rounds: args.repetitions ?? 5, warmUps: 2 })
   return names
-    .map((name): Figure => ({
+    .map((name): MetricResult => ({
       id: name,
       name: `${title}: ${metrics[name][0]}`,
       unit: '1/s',
@@ -69,23 +69,25 @@ async function measureFigures(title: string, starters: Starters<Metric>): Promis
     .filter(({ ours }) => ours !== undefined)
 }
 
-const figures: Figure[] = []
+const results: MetricResult[] = []
 const redis = { redis: onRedis('never'), redisOnDisk: onRedis('always') }
 const runsPostgres = args.runsPart('postgres') || args.runsPart('counts')
 if (runsPostgres || args.runsPart('keyv')) {
   const server = await startPostgres()
-  const on = (system: Parameters<typeof contender>[0]) => async () => contender(system, await server.createDatabase())
+  const on = (system: Parameters<typeof startContender>[0]) => async () =>
+    startContender(system, await server.createDatabase())
   const keyvPostgres = on('keyvPostgres')
-  if (runsPostgres) figures.push(...(await measureFigures('PostgreSQL', { ours: on('ours'), keyvPostgres, ...redis })))
+  if (runsPostgres)
+    results.push(...(await measureAllMetrics('PostgreSQL', { ours: on('ours'), keyvPostgres, ...redis })))
   if (args.runsPart('keyv') && args.includesSystem('keyvPostgres')) {
-    figures.push(...(await measureFigures('under Keyv', { ours: on('oursByKeyv'), keyvPostgres })))
+    results.push(...(await measureAllMetrics('under Keyv', { ours: on('oursByKeyv'), keyvPostgres })))
   }
   await server.end()
 }
 if (args.runsPart('folder')) {
   const dir = mkdtempSync(join(tmpdir(), 'telepathine-bench-'))
   process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
-  figures.push(...(await measureFigures('folder', { ours: () => contender('ours', `file:${dir}`), ...redis })))
+  results.push(...(await measureAllMetrics('folder', { ours: () => startContender('ours', `file:${dir}`), ...redis })))
 }
-report('stores', figures, args)
+report('stores', results, args)
 process.exit()

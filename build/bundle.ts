@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
 import { dashboardDependencies, programs } from './contents.js'
-import { dependenciesPlugin, withoutImportMeta, writePackages } from './plugins.js'
+import { dependenciesPlugin, withoutImportMeta, writePackagesModules } from './plugins.js'
 import { subpaths } from './subpaths.js'
 
 interface Manifest {
@@ -90,12 +90,12 @@ const { output } = await bundle.write({
   },
 })
 
-writePackages(dist)
+writePackagesModules(dist)
 mkdirSync(join(dist, 'lib/apps'), { recursive: true })
 copyFileSync(join(root, 'lib/apps/shim.cjs'), join(dist, 'lib/apps/shim.cjs'))
-const copies = listInlinedPackages(output.filter((file) => file.type === 'chunk'))
-writeFileSync(join(dist, 'licenses.txt'), copies.map(formatLicense).join('\n'))
-const versions = Object.fromEntries(copies.map(({ name, version }) => [name, version]))
+const inlinedPackages = listInlinedPackages(output.filter((file) => file.type === 'chunk'))
+writeFileSync(join(dist, 'licenses.txt'), inlinedPackages.map(formatLicense).join('\n'))
+const versions = Object.fromEntries(inlinedPackages.map(({ name, version }) => [name, version]))
 if (!isDeepStrictEqual(versions, manifest.inlinedDependencies)) {
   throw new Error(`inlinedDependencies in package.json must name the copies in dist: ${JSON.stringify(versions)}`)
 }

@@ -9,7 +9,7 @@ export const programs = ['lib/queue/thread/main.ts', 'lib/cli/demo/peer.ts', 'si
  * `top`. Everything else is a regular dependency, which audits can see. `inlinedDependencies` in package.json lists
  * each inlined package.
  */
-export const bundled = ['debug', 'get-east-asian-width', 'msgpackr']
+export const inlinedDevDependencies = ['debug', 'get-east-asian-width', 'msgpackr']
 
 /** The dependencies that are inlined into the dashboard. */
 export const dashboardDependencies = ['preact', 'uplot']

@@ -10,7 +10,7 @@ const manifest = JSON.parse(readFileSync(join(import.meta.dirname, '../package.j
   readonly dependencies: Versions
   readonly peerDependencies: Versions
 }
-const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies })
+const externalPackages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies })
 
 /**
  * CommonJS packages that are loaded with `require`, because with `import` the library takes twice as long to load and
@@ -23,7 +23,7 @@ const loadedWithRequire = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' 
  * Replaces `lib/common/debug-package.ts` with an inlined copy of `debug` that is initialized on first use. As a regular
  * dependency, `debug` would break in users' ES module bundles, because it loads Node.js built-ins with `require`.
  */
-const debugCopy = `export const loadDebug = () => require('debug/src/node.js')`
+const debugLoaderSource = `export const loadDebug = () => require('debug/src/node.js')`
 
 /**
  * Decides which modules stay external to the bundle. It also makes inlined CommonJS packages load Node.js built-ins
@@ -38,10 +38,12 @@ export const dependenciesPlugin: Plugin = {
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
     const [variable] = Object.entries(loadedWithRequire).find(([, each]) => each === name) ?? []
     if (variable !== undefined) return `\0required:${variable}`
-    return installed.some((each) => name === each || name.startsWith(`${each}/`)) ? { id: name, external: true } : null
+    return externalPackages.some((each) => name === each || name.startsWith(`${each}/`))
+      ? { id: name, external: true }
+      : null
   },
   load(id) {
-    if (id.endsWith(join('lib', 'common', 'debug-package.ts'))) return debugCopy
+    if (id.endsWith(join('lib', 'common', 'debug-package.ts'))) return debugLoaderSource
     if (id === '\0absent') return { code: 'module.exports = undefined', moduleType: 'js' }
     const [, kind, name] = /^\0(required|builtin):(.*)/.exec(id) ?? []
     if (kind === undefined) return null
@@ -66,7 +68,7 @@ export const withoutImportMeta = {
  * The generated `programs` function is never called. It lets file-tracing tools, such as Next.js, find the programs and
  * their drivers. It is hidden from bundlers, which would require every optional driver to be installed.
  */
-export function writePackages(dist: string): void {
+export function writePackagesModules(dist: string): void {
   const names = Object.entries(loadedWithRequire)
   const write = (file: string, lines: readonly string[]): void =>
     writeFileSync(join(dist, 'lib/common', file), `${lines.join('\n')}\n`)

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-interface Target {
+interface ExportTarget {
   readonly types: { readonly import: string; readonly require: string }
   readonly default: string
 }
@@ -11,7 +11,7 @@ export const manifestFile = join(import.meta.dirname, '../package.json')
 
 const manifest = JSON.parse(readFileSync(manifestFile, 'utf8')) as {
   readonly name: string
-  readonly exports: Readonly<Record<string, string | Target>>
+  readonly exports: Readonly<Record<string, string | ExportTarget>>
 }
 
 /** Each entry point, with its key in `exports`, its import path, its source file and its declaration files. */

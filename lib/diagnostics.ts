@@ -270,7 +270,7 @@ export const traces: { readonly [N in TraceName]: TracingChannel<unknown, Diagno
  * @returns A function that unsubscribes the listener.
  */
 export function subscribe<N extends Name>(name: N, listener: (message: DiagnosticMessages[N]) => void): () => void {
-  const heard = (message: unknown): void => listener(message as DiagnosticMessages[N])
-  channels[name].subscribe(heard)
-  return () => channels[name].unsubscribe(heard)
+  const onMessage = (message: unknown): void => listener(message as DiagnosticMessages[N])
+  channels[name].subscribe(onMessage)
+  return () => channels[name].unsubscribe(onMessage)
 }

@@ -28,7 +28,7 @@ const globalApiKey = Symbol.for('opentelemetry.js.api.1')
 let cachedApi: Api | null | undefined
 
 /** Whether the application uses OpenTelemetry. */
-export function isTraced(): boolean {
+export function isTracingEnabled(): boolean {
   return globalApiKey in globalThis
 }
 
@@ -38,7 +38,7 @@ export function startCallSpan(message: CallMessage): CallSpan | undefined {
   if (api === undefined) return undefined
   const { PRODUCER, CLIENT } = api.SpanKind
   const kind = expectsResult(message) ? CLIENT : PRODUCER
-  const span = tracer(api).startSpan(message.service, { kind, attributes: spanAttributes(message, 'send') })
+  const span = getTracer(api).startSpan(message.service, { kind, attributes: spanAttributes(message, 'send') })
   return new OpenTelemetryCallSpan(api, span, api.context.active())
 }
 
@@ -48,12 +48,12 @@ export function startHandlerSpan(message: ServeMessage): CallSpan | undefined {
   if (api === undefined) return undefined
   const { CONSUMER, SERVER } = api.SpanKind
   const kind = expectsResult(message) ? SERVER : CONSUMER
-  const remote = remoteContext(api, message.trace)
+  const remote = parseRemoteContext(api, message.trace)
   // Never use the active context, because it belongs to another call.
   const parent = remote === undefined ? api.ROOT_CONTEXT : api.trace.setSpanContext(api.ROOT_CONTEXT, remote)
   const links = message.kind === 'enqueue' && remote !== undefined ? [{ context: remote }] : []
   const attributes = spanAttributes(message, 'process')
-  const span = tracer(api).startSpan(message.service, { kind, attributes, links }, parent)
+  const span = getTracer(api).startSpan(message.service, { kind, attributes, links }, parent)
   if (span.isRecording()) span.setAttributes(addressAttributes('client', message.from))
   return new OpenTelemetryCallSpan(api, span, parent)
 }
@@ -63,7 +63,7 @@ export function startHandlerSpan(message: ServeMessage): CallSpan | undefined {
  * no-op tracer would add overhead to every call. All copies of the API share the registrations.
  */
 function getActiveApi(): Api | undefined {
-  return isTraced() ? loadApi() : undefined
+  return isTracingEnabled() ? loadApi() : undefined
 }
 
 /** Loads and caches the API without registering anything. Returns undefined if it can't be loaded from this package. */
@@ -83,7 +83,7 @@ function expectsResult({ kind }: CallMessage | ServeMessage): boolean {
   return kind === 'request' || kind === 'stream'
 }
 
-function tracer(api: Api): OpenTelemetry.Tracer {
+function getTracer(api: Api): OpenTelemetry.Tracer {
   return api.trace.getTracer('telepathine')
 }
 
@@ -180,7 +180,7 @@ function errorDetails(error: unknown): { code: string | undefined; name: string;
   return { code: typeof code === 'string' ? code : undefined, name: error.name, message: error.message }
 }
 
-function remoteContext(api: Api, trace: TraceContext | undefined): OpenTelemetry.SpanContext | undefined {
+function parseRemoteContext(api: Api, trace: TraceContext | undefined): OpenTelemetry.SpanContext | undefined {
   if (trace === undefined) return undefined
   const [, traceId = '', spanId = '', flags = '00'] = trace.traceparent.split('-')
   const traceState = trace.tracestate === '' ? {} : { traceState: api.createTraceState(trace.tracestate) }

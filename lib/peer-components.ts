@@ -12,7 +12,7 @@ import { systemRandom } from './host/entropy.js'
 import { Host, type HostHandlers } from './host/host.js'
 import { Persistence } from './maps/persistence/persistence.js'
 import { SharedRegistry } from './maps/shared.js'
-import type { SharingPeer } from './maps/shared-tables.js'
+import type { SharedDataDeps } from './maps/shared-tables.js'
 import { formatAddress, isLoopback, parseAddress } from './net/address/address.js'
 import { CertificateSignatures } from './net/auth/certificate-signatures.js'
 import { Certificates } from './net/auth/certificates.js'
@@ -24,14 +24,14 @@ import { Diagnosis } from './peer/diagnosis/diagnosis.js'
 import { Delivery } from './peer/events/delivery.js'
 import { EarlyEvents } from './peer/events/early-events.js'
 import type { Announcer } from './peer/events/emitter.js'
-import { type ExitLoss, unwatchExit, watchExit } from './peer/events/exit-hook.js'
+import { type ExitLoss, unregisterExitHook, registerExitHook } from './peer/events/exit-hook.js'
 import { Streams } from './peer/events/stream.js'
 import { Counters } from './peer/health/counters.js'
-import { warnIfOpen } from './peer/health/open-cluster.js'
+import { warnIfClusterIsOpen } from './peer/health/open-cluster.js'
 import { Problems } from './peer/health/problems.js'
 import { Rejections } from './peer/health/rejections.js'
 import { SeedRejections } from './peer/health/seed-rejections.js'
-import { reportCancelledStart, reportUnshared } from './peer/shutdown/unshared.js'
+import { reportCancelledStart, reportUnreplicatedWrites } from './peer/shutdown/unshared.js'
 import { PeerLifecycle, type LifecycleSteps, type Stoppable } from './peer/lifecycle.js'
 import type { Settings } from './peer/option-checks.js'
 import { PeerPort, type PeerActions } from './peer/port.js'
@@ -52,7 +52,7 @@ const channel = {
 }
 
 /** The components of one peer. */
-export class PeerComponents implements LifecycleSteps, SharingPeer {
+export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   readonly settings: Settings
   readonly clock: Clock
   readonly random: Random
@@ -132,7 +132,7 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
       state,
       stamps,
       lifecycle: this.lifecycle,
-      deletionStamp: (key) => this.shared.getDeletionTimestamp(key),
+      getDeletionTimestamp: (key) => this.shared.getBeliefDeletionTimestamp(key),
       onLocalWrite: () => this.host.kick(),
       rejected,
     })
@@ -172,7 +172,7 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
   }
 
   /** Validates a write's key or event name. @throws TelepathineError `ERR_STOPPED`, `ERR_KEY` */
-  checkName(name: unknown, what: string): void {
+  checkWriteName(name: unknown, what: string): void {
     this.lifecycle.checkWritable()
     if (typeof name === 'string' && name.length > 0) return
     throw invalidArgument(what, name, 'a non-empty string', 'ERR_KEY')
@@ -182,14 +182,14 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
     if (!this.peerPort.isReal) return () => undefined
     const hasPeers = this.gossip.view.peers('live').length > 0
     const awaitReaders = hasPeers ? this.host.unsent.flushAtExit(exiting) : undefined
-    return () => this.#exitLoss(hasPeers, awaitReaders?.())
+    return () => this.#classifyExitLoss(hasPeers, awaitReaders?.())
   }
 
   logPendingWarnings(): void {
     this.shared.tables.growthMonitor.check()
   }
 
-  #exitLoss(hasPeers: boolean, unsent: ExitLoss | undefined): ExitLoss | undefined {
+  #classifyExitLoss(hasPeers: boolean, unsent: ExitLoss | undefined): ExitLoss | undefined {
     const { gossip, host } = this
     if (!this.earlyEvents.isEmpty) return 'events'
     const isJoining = gossip.seeds.hasAny && !gossip.view.hasJoined
@@ -200,7 +200,7 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
 
   prepare(): void {
     const hasRealDisk = this.persistence !== undefined && this.clock.simulated === undefined
-    if (this.peerPort.isReal || hasRealDisk) watchExit(this)
+    if (this.peerPort.isReal || hasRealDisk) registerExitHook(this)
   }
 
   async open(signal: AbortSignal): Promise<void> {
@@ -229,7 +229,7 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
     this.peerPort.started()
     // A simulated peer ignores process-wide warnings, which would make a seeded run nondeterministic.
     if (this.peerPort.isReal) this.#unsubscribeReports = subscribeToProcessReports(this.peerPort.problems)
-    warnIfOpen(this.settings, this.reporter)
+    warnIfClusterIsOpen(this.settings, this.reporter)
     this.persistence?.started()
   }
 
@@ -270,7 +270,7 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
     await this.#http?.close()
     const { areAllSaved } = this.gossip.lastWrites
     const unconfirmed = await this.host.stop(shutdown?.timeoutMs ?? 0, this.#name, () => {
-      if (this.#hasRun) reportUnshared(this.#name, this.reporter)
+      if (this.#hasRun) reportUnreplicatedWrites(this.#name, this.reporter)
     })
     this.#hasRun = false
     if (this.persistence) await this.persistence.close()
@@ -278,19 +278,19 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
     this.peerPort.stopped()
     this.reporter.stopped()
     this.#unsubscribeReports?.()
-    if (!this.lifecycle.isStarting) unwatchExit(this)
+    if (!this.lifecycle.isStarting) unregisterExitHook(this)
     this.#http = undefined
   }
 
   async abandonStart(): Promise<void> {
-    unwatchExit(this)
+    unregisterExitHook(this)
     if (this.persistence) await this.persistence.close()
     await this.#http?.close()
     this.#http = undefined
   }
 
   #createHost(transport: Transport): Host {
-    const { address, bind, findsAddress, addressMap, security, compress, snapshot, http } = this.settings
+    const { address, bind, detectsAddress, addressMap, security, compress, snapshot, http } = this.settings
     const owner: HostHandlers = {
       notices: (batch) => (this.peerPort.isRunning ? this.peerPort : this.delivery).notices(batch),
       frame: (bytes, from) => this.peerPort.frame(bytes, from),
@@ -312,7 +312,17 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
     }
     const machine = { gossip: this.gossip, transport, clock: this.clock, coalescer: this.#coalescer, owner }
     const copiesFrames = this.settings.transport !== undefined
-    return new Host({ ...machine, copiesFrames, address, bind, findsAddress, addressMap, security, compress, snapshot })
+    return new Host({
+      ...machine,
+      copiesFrames,
+      address,
+      bind,
+      detectsAddress,
+      addressMap,
+      security,
+      compress,
+      snapshot,
+    })
   }
 
   #addDiagnosis(transport: Transport): void {

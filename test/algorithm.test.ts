@@ -8,8 +8,8 @@ import { seededRandom } from '../lib/common/pure/random.js'
 import { decodeHello, encodeHello } from '../lib/net/tcp/hello.js'
 import { HybridLogicalClock, stampBytes } from '../lib/peer/hybrid-logical-clock.js'
 import { decodeValue, encodeValue } from '../lib/common/codec/values.js'
-import { writeAttemptFields, callMessage } from '../lib/work/wire/call-message.js'
-import { frameHead, incarnation32, MessageKind, replyMessage } from '../lib/work/wire/frame.js'
+import { writeAttemptFields, createCallMessage } from '../lib/work/wire/call-message.js'
+import { createFrameHead, toWireIncarnation, MessageKind, createReplyMessage } from '../lib/work/wire/frame.js'
 import { runExchange } from './fixtures/exchange.js'
 import { readPage } from './fixtures/markdown.js'
 
@@ -131,14 +131,14 @@ t.test('the hello message in ALGORITHM.md matches the encoder and the decoder', 
 })
 
 t.test('the call and response in ALGORITHM.md match their actual encoding', async (t) => {
-  const [a, b] = [incarnation32(began), incarnation32(began + 1)]
-  const call = callMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
+  const [a, b] = [toWireIncarnation(began), toWireIncarnation(began + 1)]
+  const call = createCallMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
   writeAttemptFields(call, 7, 1, 30_000)
-  t.equal(shown[6], Buffer.concat([frameHead(b, a), call]).toString('hex'))
+  t.equal(shown[6], Buffer.concat([createFrameHead(b, a), call]).toString('hex'))
   const output = Uint8Array.from(encodeValue(2, 1_000))
-  const reply = replyMessage(MessageKind.result, 7, { stamp: 1, inflight: 0 }, 0, output.length)
+  const reply = createReplyMessage(MessageKind.result, 7, { stamp: 1, inflight: 0 }, 0, output.length)
   reply.set(output, reply.length - output.length)
-  t.equal(shown[7], Buffer.concat([frameHead(a, b), reply]).toString('hex'))
+  t.equal(shown[7], Buffer.concat([createFrameHead(a, b), reply]).toString('hex'))
   t.equal(shown.length, 8, 'there are no other hex blocks')
 })
 

@@ -11,9 +11,9 @@ import { long } from './fixtures/long.js'
 import { readPage } from './fixtures/markdown.js'
 import { brokenLinks } from './fixtures/pages.js'
 import { releases } from './fixtures/release.js'
-import { top } from './fixtures/script.js'
+import { projectRoot } from './fixtures/script.js'
 
-const guides = readdirSync(join(top, 'docs'))
+const guides = readdirSync(join(projectRoot, 'docs'))
   .filter((file) => file.endsWith('.md'))
   .map((file) => `docs/${file}`)
 const others = [
@@ -29,13 +29,13 @@ const others = [
 ]
 
 t.test('the docs have no broken links', async (t) => {
-  const api = readdirSync(join(top, 'docs/api')).map((file) => `docs/api/${file}`)
+  const api = readdirSync(join(projectRoot, 'docs/api')).map((file) => `docs/api/${file}`)
   for (const path of [...guides, ...others, ...api]) t.strictSame(brokenLinks(path), [], path)
 })
 
 long('each anchor of the latest release still exists in README.md and the guides', async (t) => {
   const { commit } = releases.at(-1)!
-  const git = (...args: string[]): string => execFileSync('git', args, { cwd: top, encoding: 'utf8' })
+  const git = (...args: string[]): string => execFileSync('git', args, { cwd: projectRoot, encoding: 'utf8' })
   const released = git('ls-tree', '--name-only', commit, 'docs/').match(/^.+\.md$/gm) ?? []
   t.ok(released.length > 40)
   for (const path of ['README.md', ...released]) {
@@ -46,7 +46,7 @@ long('each anchor of the latest release still exists in README.md and the guides
 })
 
 t.test('no page installs the unrelated package of the same name from the npm registry', async (t) => {
-  const { version } = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
+  const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { version: string }
   for (const path of ['README.md', ...guides, ...others]) {
     const { text } = readPage(path)
     t.notMatch(text, /\b(npm|pnpm|yarn|bun) (install|i|add)( [\w.@/-]+)* telepathine(?![\w/-])/, path)
@@ -57,7 +57,7 @@ t.test('no page installs the unrelated package of the same name from the npm reg
 })
 
 t.test('the version ends in -dev if the changelog has unreleased changes, and matches it otherwise', async (t) => {
-  const { version } = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
+  const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { version: string }
   const [latest] = captured(readPage('CHANGELOG.md').text, /^## (\S+)/gm)
   t.equal(latest, version.endsWith('-dev') ? 'Unreleased' : version)
 })
@@ -97,7 +97,7 @@ t.test('the replacement code in the tables of docs/migrating.md also appears in 
 
 t.test('the reference lists the members, events, options and error codes of the public API', async (t) => {
   const { text } = readPage('docs/reference.md')
-  const read = (path: string): string => readFileSync(join(top, path), 'utf8')
+  const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8')
   const options = read('lib/peer/options.ts').match(/interface TelepathineOptions \{.*?^\}/ms)?.[0] ?? ''
   const work = read('lib/work/types.ts')
   const ofWork = ['Call', 'ServeOptions', 'CallOptions', 'GatherOptions', 'DispatcherOptions'].map((name) => {

@@ -10,11 +10,11 @@ import { defineEntity, Entities } from '../lib/entities/index.js'
 import { Telepathine } from '../lib/index.js'
 import { Dispatcher } from '../lib/work/index.js'
 import { Cluster, counter, keysOf } from './entities/fixtures/cluster.js'
-import { answerOf, clientOn, longPattern, overTCP, serviceOn } from './fixtures/nest-service.js'
+import { collectResponses, clientOn, longPattern, overTCP, serviceOn } from './fixtures/nest-service.js'
 import { GuideRunner } from './fixtures/guide-runner.js'
-import type { Running } from './fixtures/guide-runner.js'
+import type { RunningCommand } from './fixtures/guide-runner.js'
 import { RawClient } from './fixtures/raw-client.js'
-import { freePorts, Script, scriptFile, sourceOf, top } from './fixtures/script.js'
+import { freePorts, Script, scriptFile, entryPointUrl, projectRoot } from './fixtures/script.js'
 import { until } from './fixtures/until.js'
 
 /** The lines that each example must print, in any order. */
@@ -50,9 +50,9 @@ const examples: Record<string, RegExp[]> = {
 t.jobs = 2
 
 t.test('every example is covered by a test', async (t) => {
-  const scripts = readdirSync(join(top, 'simulation/examples')).map((file) => file.replace(/\.ts$/, ''))
+  const scripts = readdirSync(join(projectRoot, 'simulation/examples')).map((file) => file.replace(/\.ts$/, ''))
   t.strictSame(scripts.sort(), Object.keys(examples).sort())
-  t.strictSame(readdirSync(join(top, 'examples')).sort(), [
+  t.strictSame(readdirSync(join(projectRoot, 'examples')).sort(), [
     'cache.js',
     'chat.js',
     'collapse-counters.js', // See test/cluster/collapse-counters.long.test.ts.
@@ -90,10 +90,10 @@ for (const [name, expected] of Object.entries(examples)) {
 /** Returns an example from the original project's README, with only its import and ports changed. */
 async function original(name: string, ports: number): Promise<{ code: string; first: number }> {
   const first = await freePorts(ports)
-  const code = readFileSync(join(top, `test/fixtures/seed/${name}.js`), 'utf8')
+  const code = readFileSync(join(projectRoot, `test/fixtures/seed/${name}.js`), 'utf8')
     .replace(/.*\brequire\(.*\n/, '')
     .replaceAll(/\b90(\d\d)\b/g, (_, offset: string) => String(first + Number(offset)))
-  return { code: `import { Telepathine as T } from '${sourceOf('telepathine')}'\n${code}`, first }
+  return { code: `import { Telepathine as T } from '${entryPointUrl('telepathine')}'\n${code}`, first }
 }
 
 t.test('the shared memory example of the original README runs unchanged', async (t) => {
@@ -131,7 +131,7 @@ t.test('the chat example delivers a message to current members and to those who 
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(1)
-  const enter = (name: string): Running => newcomer.start(`node examples/chat.js ${name} :${port}`)
+  const enter = (name: string): RunningCommand => newcomer.start(`node examples/chat.js ${name} :${port}`)
   const anna = enter('Anna')
   t.ok(await anna.says((text) => text.includes(`you are Anna, at 127.0.0.1:${port}`)), anna.output)
   const ben = enter('Ben')
@@ -156,7 +156,7 @@ t.test('the counter example shows the same total on every peer, and loses no cli
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(2)
-  const open = async (...args: string[]): Promise<{ running: Running; page: string }> => {
+  const open = async (...args: string[]): Promise<{ running: RunningCommand; page: string }> => {
     const running = newcomer.start(`node examples/counter.js ${args.join(' ')}`)
     t.ok(await running.says((text) => text.includes('the page is at')), running.output)
     return { running, page: /http:\S+/.exec(running.output)?.[0] ?? '' }
@@ -193,7 +193,7 @@ t.test('the cron example runs each occurrence once while membership is stable', 
   const newcomer = await GuideRunner.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
   await newcomer.bring('examples')
   const port = await freePorts(1)
-  const peers: Running[] = []
+  const peers: RunningCommand[] = []
   for (const args of [[String(port)], ['0', `:${port}`], ['0', `:${port}`]]) {
     const peer = newcomer.start(`node examples/cron.js ${args.join(' ')}`)
     peers.push(peer)
@@ -202,11 +202,11 @@ t.test('the cron example runs each occurrence once while membership is stable', 
   const knowsTwo = (text: string): boolean => (text.match(/takes part/g) ?? []).length >= 2
   for (const peer of peers) t.ok(await peer.says(knowsTwo), peer.output)
   const since = new Date().toISOString()
-  const times = (among: readonly Running[], from: string): string[] => {
+  const times = (among: readonly RunningCommand[], from: string): string[] => {
     const done = among.flatMap(({ output }) => [...output.matchAll(/^(\S+Z) done by/gm)].map(([, time]) => time ?? ''))
     return done.filter((time) => time > from)
   }
-  const comeTo = async (count: number, among: readonly Running[], from: string): Promise<void> => {
+  const comeTo = async (count: number, among: readonly RunningCommand[], from: string): Promise<void> => {
     await until(() => times(among, from).length >= count)
   }
   await comeTo(3, peers, since)
@@ -271,7 +271,7 @@ t.test('the cron example runs each job once with a 30-day period or a long PATIE
 })
 
 function exampleSource(file: string): string {
-  return readFileSync(join(top, 'examples', file), 'utf8')
+  return readFileSync(join(projectRoot, 'examples', file), 'utf8')
 }
 
 function evaluate<T>(expression: string, globals: object = {}): T {
@@ -296,7 +296,11 @@ async function member(t: Test, ...seeds: Telepathine[]): Promise<[Telepathine, D
 }
 
 /** Starts two instances of an example, each with its own web server. Returns both processes and their URLs. */
-async function startTwo(t: Test, file: string, packages: string[] = []): Promise<[Running, Running, string[]]> {
+async function startTwo(
+  t: Test,
+  file: string,
+  packages: string[] = [],
+): Promise<[RunningCommand, RunningCommand, string[]]> {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   for (const name of packages) await newcomer.link(name)
@@ -377,7 +381,7 @@ t.test('the cache example computes a value once for all processes, until it is i
 
 t.test('the cache example responds with 503 on failure, and finishes requests during shutdown', async (t) => {
   const source = exampleSource('cache.js')
-    .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${sourceOf(door)}'`)
+    .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${entryPointUrl(door)}'`)
     .replace('await sleep(1_000)', `if (product === 'bad') throw new Error('no database')\n$&`)
   const port = await freePorts(1)
   const script = new Script(t, await scriptFile(t, source.replace(`'9000'`, `'${port}'`)))
@@ -527,12 +531,15 @@ t.test("the Nest transport returns the same responses as Nest's TCP transport", 
     ['refuse', { statusCode: 404, message: ['a', 'b'], code: 'ERR_BUSY', data: { id: 1 } }],
   ]
   for (const [pattern, data] of messages) {
-    const [got, wanted] = [await answerOf(client, pattern, data), await answerOf(tcp.client, pattern, data)]
+    const [got, wanted] = [
+      await collectResponses(client, pattern, data),
+      await collectResponses(tcp.client, pattern, data),
+    ]
     t.equal(JSON.stringify(got), JSON.stringify(wanted), JSON.stringify(pattern).slice(0, 20))
     if (pattern !== 'count') t.strictSame(got, wanted)
   }
-  t.match(await answerOf(client, 'unknown', 1), { error: { code: 'ERR_NO_WORKER' } })
-  t.match(await answerOf(client, 'echo', 1n), { error: TypeError })
+  t.match(await collectResponses(client, 'unknown', 1), { error: { code: 'ERR_NO_WORKER' } })
+  t.match(await collectResponses(client, 'echo', 1n), { error: TypeError })
 })
 
 t.test("the Nest transport delivers events like Nest's TCP transport, and only while listening", async (t) => {
@@ -558,7 +565,11 @@ t.test("the Nest transport delivers events like Nest's TCP transport, and only w
   await until(() => isHeard && late.log.includes('last'))
   t.equal(other.log.length, handled, 'a closed service handles nothing')
   t.strictSame(late.log, ['last'], 'a new service handles no earlier event')
-  t.strictSame(await answerOf(clientOn(otherPeer, otherWork), 'echo', 1), { values: [1] }, 'the dispatcher goes on')
+  t.strictSame(
+    await collectResponses(clientOn(otherPeer, otherWork), 'echo', 1),
+    { values: [1] },
+    'the dispatcher goes on',
+  )
 })
 
 t.test('the Nest transport handles thousands of streams, and ends them when the client closes', async (t) => {

@@ -10,9 +10,9 @@ import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { enableSelfCheckFromEnv } from '../lib/common/self-check.js'
 import { resetWarnings } from '../lib/common/warnings.js'
-import { fileMs } from './fixtures/limits.js'
-import { fileMark } from './runner/report.js'
-import { folderOf, hasLongCases, quickFiles, testEnv, top } from './runner/suites.js'
+import { fileTimeoutMs } from './fixtures/limits.js'
+import { fileMarker } from './runner/report.js'
+import { getTopLevelDir, hasLongCases, quickFiles, testEnv, projectRoot } from './runner/suites.js'
 import { t } from './runner/tap.js'
 
 const { values, positionals } = parseArgs({
@@ -24,7 +24,7 @@ const selected = process.env['TELEPATHINE_TEST_FILES']?.split('\n') ?? quickFile
 delete process.env['TELEPATHINE_TEST_FILES']
 const candidates = values.long ? selected.filter(hasLongCases) : selected
 const files = (positionals.length > 0 ? positionals : ['nothing']).flatMap((folder) => {
-  const found = candidates.filter((file) => folderOf(file) === folder)
+  const found = candidates.filter((file) => getTopLevelDir(file) === folder)
   if (found.length === 0) throw new Error(`an argument must be a folder of test/ that has such tests, got ${folder}`)
   return found
 })
@@ -36,9 +36,11 @@ if (!values.long) process.env['TELEPATHINE_RELEASES'] = 'none'
 enableSelfCheckFromEnv()
 
 for (const file of files) {
-  t.setTimeout(fileMs)
+  t.setTimeout(fileTimeoutMs)
   resetWarnings()
-  t.comment(`${fileMark}${file}`)
-  await import(new URL(file, pathToFileURL(`${top}/`)).href).catch((error: unknown) => t.error(error, 'the file loads'))
+  t.comment(`${fileMarker}${file}`)
+  await import(new URL(file, pathToFileURL(`${projectRoot}/`)).href).catch((error: unknown) =>
+    t.error(error, 'the file loads'),
+  )
   while (!t.idle) await new Promise((resolve) => t.once('idle', resolve))
 }

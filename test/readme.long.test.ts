@@ -5,15 +5,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { fileMs } from './fixtures/limits.js'
+import { fileTimeoutMs } from './fixtures/limits.js'
 import { readPage } from './fixtures/markdown.js'
 import { GuideRunner } from './fixtures/guide-runner.js'
-import { top } from './fixtures/script.js'
+import { projectRoot } from './fixtures/script.js'
 
 const run = promisify(execFile)
-const git = async (...args: string[]): Promise<string> => (await run('git', args, { cwd: top })).stdout.trim()
+const git = async (...args: string[]): Promise<string> => (await run('git', args, { cwd: projectRoot })).stdout.trim()
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('following README.md from an empty directory shares a key, an event, a map and a call', async (t) => {
   const [, core, packing, installation, program, worker, caller] = readPage('README.md').blocks.filter(
@@ -23,7 +23,8 @@ t.test('following README.md from an empty directory shares a key, an event, a ma
   t.teardown(() => rm(parent, { recursive: true, force: true }))
   // Copy the repository as a clone would, but include uncommitted changes.
   for (const file of (await git('ls-files', '-z', '--cached', '--others', '--exclude-standard')).split('\0')) {
-    if (file !== '' && existsSync(join(top, file))) await cp(join(top, file), join(parent, 'telepathine', file))
+    if (file !== '' && existsSync(join(projectRoot, file)))
+      await cp(join(projectRoot, file), join(parent, 'telepathine', file))
   }
   const project = join(parent, 'my-app')
   await mkdir(project)

@@ -1,12 +1,12 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { updateReadmeFigures, renderResultsPage } from '../bench/results/pages.js'
+import { updateReadmeResults, renderResultsPage } from '../bench/results/pages.js'
 import { rows } from '../bench/results/rows.js'
 import { readResults } from '../bench/results/stored.js'
 import { readPage } from './fixtures/markdown.js'
 import { brokenLinks } from './fixtures/pages.js'
-import { top } from './fixtures/script.js'
+import { projectRoot } from './fixtures/script.js'
 
 const readme = readPage('README.md')
 const stored = readResults()
@@ -22,7 +22,7 @@ t.test('the first example in README.md comes right after those commands, and use
 })
 
 t.test('README.md links to every script in simulation/examples', async (t) => {
-  for (const file of readdirSync(join(top, 'simulation/examples'))) {
+  for (const file of readdirSync(join(projectRoot, 'simulation/examples'))) {
     t.ok(readme.links.includes(`simulation/examples/${file}`), file)
   }
 })
@@ -33,7 +33,7 @@ t.test('README.md has no broken links', async (t) => {
 })
 
 t.test('README.md and bench/RESULTS.md match bench/results.json', async (t) => {
-  t.equal(updateReadmeFigures(readme.text, stored), readme.text)
+  t.equal(updateReadmeResults(readme.text, stored), readme.text)
   t.equal(renderResultsPage(stored), readPage('bench/RESULTS.md').text)
 })
 

@@ -8,39 +8,39 @@ import type { ReceiveStats } from './events.js'
 
 /** A connection to the server. `flushed` resolves when the server has received all events. */
 interface EventClient {
-  say(text: string): void
-  flushed(): Promise<unknown>
-  hear(onEvent: (text: string) => void): Promise<void>
+  publish(text: string): void
+  flush(): Promise<unknown>
+  subscribe(onEvent: (text: string) => void): Promise<void>
 }
 
 /** Number of events published between flushes, which keep them from piling up. */
-const flushWindow = 2_000
+const eventsPerFlush = 2_000
 
 let client: EventClient
 let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 
-async function redisClient(port: number): Promise<EventClient> {
+async function createRedisClient(port: number): Promise<EventClient> {
   const redis = await connectRedis(port)
   let last: Promise<unknown> = Promise.resolve()
   return {
-    say: (text) => {
+    publish: (text) => {
       last = redis.publish('tick', text)
     },
-    flushed: () => last,
-    async hear(onEvent) {
+    flush: () => last,
+    async subscribe(onEvent) {
       redis.on('message', (_channel, text) => onEvent(text))
       await redis.subscribe('tick')
     },
   }
 }
 
-async function natsClient(port: number): Promise<EventClient> {
+async function createNatsClient(port: number): Promise<EventClient> {
   const decoder = new TextDecoder()
   const nats = await connectNats(port)
   return {
-    say: (text) => nats.publish('tick', Buffer.from(text)),
-    flushed: () => nats.flush(),
-    async hear(onEvent) {
+    publish: (text) => nats.publish('tick', Buffer.from(text)),
+    flush: () => nats.flush(),
+    async subscribe(onEvent) {
       nats.subscribe('tick', {
         callback: (error, { data }) => onEvent(error === null ? decoder.decode(data) : `${error}`),
       })
@@ -51,11 +51,11 @@ async function natsClient(port: number): Promise<EventClient> {
 
 const commands = {
   async connect(kind: 'redis' | 'nats', port: number): Promise<void> {
-    client = await (kind === 'redis' ? redisClient : natsClient)(port)
+    client = await (kind === 'redis' ? createRedisClient : createNatsClient)(port)
   },
 
   hear: () =>
-    client.hear((text) => {
+    client.subscribe((text) => {
       const n = payloadNumber(text)
       if (n !== received.count) received.outOfOrder += 1
       received.count += 1
@@ -70,14 +70,14 @@ const commands = {
     const startedAt = now()
     let previous: Promise<unknown> = Promise.resolve()
     for (let n = 0; n < count; n++) {
-      client.say(payload(n))
-      if (n % flushWindow !== flushWindow - 1) continue
+      client.publish(payload(n))
+      if (n % eventsPerFlush !== eventsPerFlush - 1) continue
       // Keep one window in flight, so that the publisher and the server work concurrently.
-      const flushed = client.flushed()
+      const flushed = client.flush()
       await previous
       previous = flushed
     }
-    await client.flushed()
+    await client.flush()
     return { startedAt }
   },
 

@@ -63,7 +63,7 @@ const commands = {
     return { ...elapsed(), added }
   },
 
-  shares: (): number => (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).census().counter,
+  shares: (): number => (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).countEntries().counter,
 
   /** Returns the sum of all counters. */
   total: (): number => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0),

@@ -9,7 +9,7 @@ import { cpuMs } from '../lib/time.js'
 export type WriteKind = 'event' | 'key' | 'entry'
 
 const burstSize = 500
-const replacedKeys = 2_000
+const distinctKeyCount = 2_000
 const callConcurrency = 64
 /** The number of payloads is prime, so that every write changes the value of its key. */
 const payloads = Array.from({ length: 997 }, (_, n) => Buffer.from(payload(n)).toString())
@@ -22,10 +22,10 @@ let written = 0
 
 function createWriter(write: WriteKind): (n: number) => unknown {
   if (write === 'event') return (n) => peer.say('tick', payloadFor(n))
-  if (write === 'key') return (n) => peer.set(keyName(n % replacedKeys), payloadFor(n))
+  if (write === 'key') return (n) => peer.set(keyName(n % distinctKeyCount), payloadFor(n))
   const [map, marks] = [peer.map('bench'), peer.map('marks')]
   return (n) => {
-    map.set(keyName(n % replacedKeys), payloadFor(n))
+    map.set(keyName(n % distinctKeyCount), payloadFor(n))
     if ((n + 1) % burstSize === 0) marks.set('last', n)
   }
 }
@@ -51,7 +51,7 @@ const commands = {
       const map = peer.map('bench')
       peer.map('marks').on('change', (_key, last) => {
         const n = Number(last)
-        if (map.get(keyName(n % replacedKeys)) !== payloadFor(n)) throw new Error(`entry ${n} has not arrived`)
+        if (map.get(keyName(n % distinctKeyCount)) !== payloadFor(n)) throw new Error(`entry ${n} has not arrived`)
         confirm()
       })
     }

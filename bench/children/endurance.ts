@@ -8,7 +8,7 @@ import { getHeapSpaceStatistics, getHeapStatistics, writeHeapSnapshot } from 'no
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type CallError, type Queue } from '../../lib/work/index.js'
 import { maxAttempts, parseValueId, valueForId } from '../endurance/operations.js'
-import type { Call, Job, Observation, Operation, Outcome, View, Write } from '../endurance/operations.js'
+import type { Call, Job, Observation, Operation, Outcome, TableContents, Write } from '../endurance/operations.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
 import { usedBytes } from '../lib/usage.js'
@@ -18,7 +18,7 @@ interface Task {
   failures: number
 }
 
-interface Setup {
+interface StartOptions {
   serial: number
   port: number
   seeds: string[]
@@ -87,7 +87,7 @@ function write(operation: Write): void {
   }
 }
 
-function read(table: string): View[string] {
+function read(table: string): TableContents[string] {
   const [kind, name = ''] = table.split(' ')
   if (kind === 'counter') return { sum: peer.counter(name).value }
   const entries = kind === 'map' ? peer.map(name) : peer.entries(name)
@@ -110,7 +110,7 @@ function residentMemoryBreakdown(): Record<string, number> {
 
 const commands = {
   /** Joins the cluster, and reads `tables` immediately afterward. */
-  async start({ serial, port, seeds, runDir, directory }: Setup, tables: string[]): Promise<View> {
+  async start({ serial, port, seeds, runDir, directory }: StartOptions, tables: string[]): Promise<TableContents> {
     const journal = openSync(join(runDir, 'journal'), 'a')
     record = (observation) => void writeSync(journal, `${JSON.stringify([serial, observation])}\n`)
     queue = await openQueue(`file:${join(runDir, 'queue')}`)
@@ -148,12 +148,12 @@ const commands = {
     await queue.close()
   },
 
-  view: (tables: string[]): View => Object.fromEntries(tables.map((table) => [table, read(table)])),
+  view: (tables: string[]): TableContents => Object.fromEntries(tables.map((table) => [table, read(table)])),
 
   flush: (): Promise<void> => peer.flushShared(),
 
   /** Loads a `persistShared` directory without joining a cluster, which also compacts it, and reads `tables`. */
-  async restore(directory: string, tables: string[]): Promise<View> {
+  async restore(directory: string, tables: string[]): Promise<TableContents> {
     peer = await new Telepathine(0, [], { persistShared: directory }).start().ready()
     const view = commands.view(tables)
     await peer.stop()

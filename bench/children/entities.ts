@@ -117,7 +117,10 @@ const commands = {
   gossip(): { entries: number; bytes: number } {
     const { state } = getPeerPort(peer)
     const { news, repair, liveness } = state.view.stats.sent
-    return { entries: state.detail(peer.name)?.maxVersion ?? NaN, bytes: news.bytes + repair.bytes + liveness.bytes }
+    return {
+      entries: state.getPeerDetails(peer.name)?.maxVersion ?? NaN,
+      bytes: news.bytes + repair.bytes + liveness.bytes,
+    }
   },
 
   usedBytes,

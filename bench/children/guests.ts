@@ -11,8 +11,8 @@ interface Member {
 }
 
 /** Maximum number of guest peers running at a time. */
-const maxGuests = 4
-const lifetimeMs = 30_000
+const maxShortLivedPeers = 4
+const ttlMs = 30_000
 const maxSharedBytes = 4 * 2 ** 20
 
 const members: Member[] = []
@@ -35,9 +35,9 @@ async function join(seeds: string[], forgetAfterMS: number, http: boolean): Prom
 async function use({ peer, work }: Member, user: string): Promise<() => void> {
   const text = payload(++serial)
   peer.set('load', text)
-  peer.set(`seen:${user}`, text, Date.now() + lifetimeMs)
+  peer.set(`seen:${user}`, text, Date.now() + ttlMs)
   peer.say('news', text)
-  peer.map('sessions').set(user, text, Date.now() + lifetimeMs)
+  peer.map('sessions').set(user, text, Date.now() + ttlMs)
   const untrack = peer.presence('users').track(user)
   await work.request('echo', text, { timeout: 2_000 }).catch(() => undefined)
   return untrack
@@ -51,7 +51,7 @@ const commands = {
   /** Starts a new peer under a new name, and stops the oldest. */
   async replace(seed: string, forgetAfterMS: number): Promise<void> {
     await use(await join([seed], forgetAfterMS, false), `user-${process.pid}-${serial}`)
-    const oldest = members.length > maxGuests ? members.shift() : undefined
+    const oldest = members.length > maxShortLivedPeers ? members.shift() : undefined
     await oldest?.work.stop()
     await oldest?.peer.stop()
   },

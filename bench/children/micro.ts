@@ -21,7 +21,7 @@ import { encodeChunks, FrameDecoder } from '../../lib/net/tcp/frame.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
 import { Seal } from '../../lib/net/auth/seal.js'
 import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
-import type { PartName } from '../lib/parts.js'
+import type { MicrobenchmarkName } from '../lib/parts.js'
 import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 
@@ -55,7 +55,7 @@ const captureBytes = (write: (writer: Writer) => void): Uint8Array => {
   return writer.take().slice()
 }
 
-const parts: Record<PartName, () => Operation> = {
+const parts: Record<MicrobenchmarkName, () => Operation> = {
   'codec: write': () => {
     const writer = new Writer()
     const tag = clusterTag('telepathine')
@@ -245,12 +245,12 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
 }
 
 /** Holds results, so that the JIT can't optimize the work away. */
-const sink: { kept: unknown } = { kept: undefined }
+const resultSink: { kept: unknown } = { kept: undefined }
 
 /** Returns the mean duration of `count` runs, in nanoseconds. */
 function measureNs(work: Operation, from: number, count: number): number {
   const startedAt = process.hrtime.bigint()
-  for (let n = from; n < from + count; n++) sink.kept = work(n)
+  for (let n = from; n < from + count; n++) resultSink.kept = work(n)
   return Number(process.hrtime.bigint() - startedAt) / count
 }
 
@@ -259,7 +259,7 @@ const commands = {
    * Returns the duration of one run, in nanoseconds. It uses the fastest of several samples, because other load on the
    * machine can only make a sample slower.
    */
-  measure(name: PartName, samples: number, sampleMs: number): number {
+  measure(name: MicrobenchmarkName, samples: number, sampleMs: number): number {
     const work = parts[name]()
     let done = 0
     const run = (count: number): number => {

@@ -23,8 +23,8 @@ type BrokerClass = new (options: object) => Broker
 export type MoleculerTransport = { readonly tcp: readonly number[] } | { readonly nats: number }
 
 const brokers: Broker[] = []
-const stops: MembershipChange[] = []
-const greeters = new Set<string>()
+const disconnects: MembershipChange[] = []
+const greetingSenders = new Set<string>()
 let BrokerClass: BrokerClass
 let lastChange = 0
 let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
@@ -51,14 +51,14 @@ const commands = {
   }),
 
   /** Returns the nodes that have disconnected since the last call. */
-  stops: () => stops.splice(0),
+  stops: () => disconnects.splice(0),
 
   /**
    * Broadcasts a greeting to all nodes. Returns how many nodes this one has received a greeting from, including itself.
    */
   async greet(): Promise<number> {
     await brokers[0]?.broadcast('greeting', payload(0))
-    return greeters.size
+    return greetingSenders.size
   },
 
   flood: (inflight: number, ms: number): Promise<LoadResult> =>
@@ -102,7 +102,7 @@ async function startNode(n: number, transport: MoleculerTransport): Promise<void
     received.count += 1
     received.last = now()
   }
-  const greeting = (context: { nodeID: string }): void => void greeters.add(context.nodeID)
+  const greeting = (context: { nodeID: string }): void => void greetingSenders.add(context.nodeID)
   // Broadcasts also reach their sender, so node 0, the publisher, doesn't subscribe to `tick`.
   if (n === 0) broker.createService({ name: 'bench', actions: { echo }, events: { greeting } })
   else broker.createService({ name: 'ears', events: { tick, greeting } })
@@ -111,7 +111,7 @@ async function startNode(n: number, transport: MoleculerTransport): Promise<void
   })
   broker.localBus.on('$node.disconnected', ({ node }) => {
     lastChange = now()
-    stops.push({ at: brokers.indexOf(broker), peer: node.id, time: lastChange })
+    disconnects.push({ at: brokers.indexOf(broker), peer: node.id, time: lastChange })
   })
   brokers.push(broker)
   await broker.start()

@@ -11,10 +11,10 @@ const firstPort = 9_000
 const settleTimeoutMs = 60_000
 const valueFor = (n: number): string => payload(n).repeat(10)
 const peers: Telepathine[] = []
-let arrival: Promise<Arrival>
+let arrival: Promise<CatchUpTimes>
 
 /** When the returning peer first saw a writer again, and when it received the last key. */
-export interface Arrival {
+export interface CatchUpTimes {
   reconnectedAt: number
   completeAt: number
 }
@@ -54,7 +54,7 @@ const commands = {
     )
   },
 
-  arrival: (): Promise<Arrival> => arrival,
+  arrival: (): Promise<CatchUpTimes> => arrival,
 
   /** Serves the same keys and values as {@link commands.write} over a raw TCP stream. Returns the stream's length. */
   async offerStream(address: string, writers: number, count: number): Promise<number> {

@@ -25,7 +25,7 @@ interface BullMq {
 }
 
 /** A scheduled job that ran in this process, with the time at which it was due and the time at which it started. */
-export interface Tick {
+export interface ScheduledRun {
   due: number
   at: number
 }
@@ -35,7 +35,7 @@ const lockRetryDelayMs = 2
 const scheduleIntervalMs = 1_000
 const releaseScript = "if redis.call('get', KEYS[1]) == ARGV[1] then redis.call('del', KEYS[1]) end"
 
-const ticks: Tick[] = []
+const ticks: ScheduledRun[] = []
 /** Runs a function while this process holds the lock. */
 let lock: (act: () => Promise<void>) => Promise<void>
 let schedule: () => Promise<unknown>
@@ -93,7 +93,7 @@ const commands = {
   },
 
   schedule: async (): Promise<void> => void (await schedule()),
-  ticks: (): Tick[] => ticks,
+  ticks: (): ScheduledRun[] => ticks,
 }
 
 /** Commands for the parent process. */

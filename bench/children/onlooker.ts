@@ -1,9 +1,9 @@
 /** The worker thread that samples the main thread's CPU time for a `MainThreadSampler`. */
 import { parentPort } from 'node:worker_threads'
-import { cpuMsAt, mainThreadClock, readBothClocks, type Reading } from '../lib/thread-time.js'
+import { cpuMsAt, mainThreadClock, readBothClocks, type CpuTimeSample } from '../lib/thread-time.js'
 
 const threadMs = mainThreadClock()
-const readings: Reading[] = []
+const readings: CpuTimeSample[] = []
 const read = (): number => readings.push(readBothClocks(threadMs))
 
 setInterval(read, 4)

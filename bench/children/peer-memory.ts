@@ -15,7 +15,7 @@ type CountKnownPeers = () => number
 /** Starts peer number `i`. */
 type StartPeer = (i: number) => Promise<CountKnownPeers>
 
-const retained: unknown[] = []
+const retainedPeers: unknown[] = []
 
 const commands = {
   /** Starts a cluster with a peer on each port. Returns the memory per peer once all know each other. */
@@ -47,7 +47,7 @@ async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]):
   const Peer = await loadPeer(kind)
   return async (i) => {
     const peer: BenchPeer = new Peer(ports[i] ?? 0, i === 0 ? [] : [`127.0.0.1:${ports[0]}`], {})
-    retained.push(peer)
+    retainedPeers.push(peer)
     await new Promise((resolve) => {
       peer.once('start', resolve)
       peer.start()
@@ -62,7 +62,7 @@ function moleculerStarter(ports: readonly number[]): StartPeer {
   return async (i) => {
     const transporter = { type: 'TCP', options: { udpDiscovery: false, urls, port: ports[i] } }
     const broker = new ServiceBroker({ nodeID: `node-${i}`, logger: false, transporter })
-    retained.push(broker)
+    retainedPeers.push(broker)
     await broker.start()
     return () => broker.registry.getNodeList({ onlyAvailable: true }).length - 1
   }

@@ -7,7 +7,7 @@ import { serve } from '../lib/serve.js'
 import { sleep, stopwatch, until, type Elapsed } from '../lib/time.js'
 import { StallMonitor } from '../lib/stall-monitor.js'
 import { peakBytes, usedBytes } from '../lib/usage.js'
-import { verify, type Writes } from '../lib/writes.js'
+import { verify, type WriteRange } from '../lib/writes.js'
 
 /**
  * Number of writes per event loop iteration. It is small enough that the benchmark itself doesn't block the event loop.
@@ -17,7 +17,7 @@ const redisWritesInFlight = 1_000
 
 let peer: Telepathine
 let isPersistent = false
-let turns: StallMonitor
+let stallMonitor: StallMonitor
 
 const commands = {
   /** Returns the time until the peer is ready, which includes loading the directory. */
@@ -31,7 +31,7 @@ const commands = {
   joined: async () => (await peer.joined()).name,
 
   /** Returns the time until the last write is on disk. With `delayMs`, it sleeps after every write. */
-  async write({ first, count, keys }: Writes, delayMs = 0): Promise<Elapsed> {
+  async write({ first, count, keys }: WriteRange, delayMs = 0): Promise<Elapsed> {
     const map = peer.map('bench')
     const watch = stopwatch()
     for (let n = first; n < first + count; n++) {
@@ -47,15 +47,15 @@ const commands = {
     if (isPersistent) await peer.flushShared()
   },
 
-  verify: (writes: Writes) => verify(peer.map('bench'), writes),
+  verify: (writes: WriteRange) => verify(peer.map('bench'), writes),
 
   usedBytes,
   peakBytes,
-  watchTurns: () => void (turns = new StallMonitor()),
-  longestStall: () => turns.longest(),
+  watchTurns: () => void (stallMonitor = new StallMonitor()),
+  longestStall: () => stallMonitor.longest(),
 
   /** Returns the time until the last response, which Redis sends before it syncs. */
-  async writeToRedis(port: number, { first, count, keys }: Writes): Promise<Elapsed> {
+  async writeToRedis(port: number, { first, count, keys }: WriteRange): Promise<Elapsed> {
     const redis = await connectRedis(port)
     const watch = stopwatch()
     let next = first
@@ -71,7 +71,7 @@ const commands = {
     return elapsed
   },
 
-  async verifyRedis(port: number, writes: Writes): Promise<void> {
+  async verifyRedis(port: number, writes: WriteRange): Promise<void> {
     const redis = await connectRedis(port)
     verify(new Map(Object.entries(await redis.hgetall('bench'))), writes)
     redis.disconnect()

@@ -2,7 +2,7 @@
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
-import { type JobData, type Producer, postgresAlternatives, type Setup } from '../lib/postgres-alternatives.js'
+import { type JobData, type Producer, postgresAlternatives, type QueueOptions } from '../lib/postgres-alternatives.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
@@ -20,7 +20,7 @@ async function handle({ sentAt, isEndless }: JobData): Promise<void> {
   if (isEndless) await new Promise(() => undefined)
 }
 
-async function ours({ url, handle: handler }: Setup): Promise<Producer> {
+async function ours({ url, handle: handler }: QueueOptions): Promise<Producer> {
   queue = await openQueue(url)
   const peer = new Telepathine(0, () => queue.peers())
   const work = new Dispatcher(peer, { queue })

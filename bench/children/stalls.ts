@@ -13,7 +13,7 @@ import { StallMonitor } from '../lib/stall-monitor.js'
 export type StateKind = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'
 
 /** Settings of a peer. */
-export interface Setup {
+export interface StartOptions {
   port: number
   seeds: string[]
   listens: boolean
@@ -27,7 +27,7 @@ export interface Setup {
  */
 const writesPerIteration = 100
 
-const turns = new StallMonitor()
+const stallMonitor = new StallMonitor()
 let peer: Telepathine
 let skippedMs = 0
 
@@ -50,7 +50,7 @@ function enterRoom(n: number): unknown {
 
 const commands = {
   /** Starts a peer, and waits until it has joined. */
-  async start({ port, seeds, listens, ...options }: Setup): Promise<void> {
+  async start({ port, seeds, listens, ...options }: StartOptions): Promise<void> {
     peer = new Telepathine(port, seeds, { ...options, clock, http: true, maxStateBytes: 1 << 30 })
     if (listens) {
       const hear = (): void => undefined
@@ -97,8 +97,8 @@ const commands = {
   skip: (ms: number) => void (skippedMs += ms),
   live: () => peer.livePeers(),
   known: () => peer.allPeers(),
-  idle: () => turns.idle(),
-  longest: () => turns.longest(),
+  idle: () => stallMonitor.idle(),
+  longest: () => stallMonitor.longest(),
 }
 
 /** Commands for the parent process. */

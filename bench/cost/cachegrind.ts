@@ -14,7 +14,7 @@ export function cachegrindCommand(file: string): string[] {
  * Saves the counts so far. Cachegrind only writes them on exit, so this spawns a nonexistent program: the forked child
  * inherits the counts and exits immediately.
  */
-export function takeReading(file: string, point: 'first' | 'last'): void {
+export function saveInstructionCounts(file: string, point: 'first' | 'last'): void {
   spawnSync(`${file}.missing`, { stdio: 'ignore' })
   renameSync(file, `${file}.${point}`)
 }

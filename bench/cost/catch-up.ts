@@ -24,7 +24,7 @@ const maxCatchUpSeconds = 300
 /**
  * Partitions one peer while the others write 3 MB of keys, and counts the bytes that it receives after it reconnects.
  */
-export async function catchUp(cluster: WorkloadCluster): Promise<Counts> {
+export async function measureCatchUp(cluster: WorkloadCluster): Promise<Counts> {
   const sim = await createSimulation(cluster, { peers: clusterSize })
   const [reader, ...writers] = sim.peers as [Telepathine, ...Telepathine[]]
   await sim.run(phaseMs)

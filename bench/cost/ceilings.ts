@@ -1,11 +1,11 @@
 /** The release that the current source is compared with. */
-export const baseline = '1.8.0'
+export const baselineVersion = '1.8.0'
 
 /**
  * The maximum allowed ratio of each cost to the baseline. Lower a ceiling after an improvement. Only raise one for the
  * sake of correctness, and explain why in the commit.
  */
-export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>> = {
+export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, number>>>> = {
   events: { instructions: 1.04 },
   objects: { instructions: 1.05 },
   sets: { instructions: 1.04 },

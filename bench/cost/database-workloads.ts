@@ -23,20 +23,20 @@ export async function job(cluster: WorkloadCluster, url: string): Promise<Counts
   const work = await createDispatcher(cluster, database)
   work.serve('echo', (value) => value, { durable: true })
   await waitForDiscovery(cluster, database)
-  return database.medians(runs, async () => work.outcome(await work.enqueue('echo', input)))
+  return database.measureMedians(runs, async () => work.outcome(await work.enqueue('echo', input)))
 }
 
 export async function delivery(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
-  const runJobs = await producerAndWorker(cluster, database, 256)
-  return database.medians(runs, () => runJobs(1))
+  const runJobs = await startProducerAndWorker(cluster, database, 256)
+  return database.measureMedians(runs, () => runJobs(1))
 }
 
 export async function backlog(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const jobs = 30
   const database = new CountedDatabase(url)
-  const runJobs = await producerAndWorker(cluster, database, 1)
-  const { trips } = await database.medians(3, () => runJobs(jobs))
+  const runJobs = await startProducerAndWorker(cluster, database, 1)
+  const { trips } = await database.measureMedians(3, () => runJobs(jobs))
   return { trips: trips / jobs }
 }
 
@@ -51,7 +51,7 @@ export async function polling(cluster: WorkloadCluster, url: string): Promise<Co
     // The peer also queries itself about the job, and that response needs a timer to fire.
     while (!(await Promise.race([isDone, database.waitUntilIdle()]))) cluster.time.step()
   }
-  const { trips } = await database.medians(1, async () => {
+  const { trips } = await database.measureMedians(1, async () => {
     for (let user = 0; user < users; user++) await poll()
   })
   return { trips }
@@ -82,8 +82,8 @@ export async function session(cluster: WorkloadCluster, url: string): Promise<Co
     if ((await text(response)) !== 'true') throw new Error(`${path} must find its session`)
   }
   await request('/write')
-  const reading = await database.medians(runs, () => request('/read'))
-  const writing = await database.medians(runs, () => request('/write'))
+  const reading = await database.measureMedians(runs, () => request('/read'))
+  const writing = await database.measureMedians(runs, () => request('/write'))
   return { reading: reading.trips, writing: writing.trips }
 }
 
@@ -100,7 +100,7 @@ async function waitForDiscovery(cluster: WorkloadCluster, database: CountedDatab
 }
 
 /** Returns a function that enqueues a batch of jobs and waits for their handlers to finish on another peer. */
-async function producerAndWorker(cluster: WorkloadCluster, database: CountedDatabase, concurrency: number) {
+async function startProducerAndWorker(cluster: WorkloadCluster, database: CountedDatabase, concurrency: number) {
   const [producer, worker] = [await createDispatcher(cluster, database), await createDispatcher(cluster, database)]
   const progress = new EventEmitter()
   let left = 0

@@ -9,7 +9,7 @@
 import { availableParallelism } from 'node:os'
 import { Argument, Command } from 'commander'
 import { buildAll } from './build.js'
-import { baseline, ceilings } from './ceilings.js'
+import { baselineVersion, maxCostRatios } from './ceilings.js'
 import { measure } from './measure.js'
 import { compareCosts } from './rows.js'
 import { workloads } from './workloads.js'
@@ -25,9 +25,9 @@ const { jobs } = command.opts<{ jobs: string }>()
 if (!/^[1-9]\d*$/.test(jobs)) command.error(`--jobs must be a positive integer, got ${jobs}`)
 
 const remaining = command.args.length > 0 ? [...command.args] : names
-const builds = buildAll(baseline)
+const builds = buildAll(baselineVersion)
 const failures: string[] = []
-print('row', baseline, 'sources', 'ratio', 'ceiling', 'operation')
+print('row', baselineVersion, 'sources', 'ratio', 'ceiling', 'operation')
 await Promise.all(Array.from({ length: Number(jobs) }, compareRemaining))
 for (const failure of failures) console.log(`failed: ${failure}`)
 process.exitCode = failures.length === 0 ? 0 : 1
@@ -39,11 +39,11 @@ async function compareRemaining(): Promise<void> {
 }
 
 async function compare(name: string): Promise<void> {
-  for (const row of compareCosts(await measure(name, builds), ceilings[name])) {
+  for (const row of compareCosts(await measure(name, builds), maxCostRatios[name])) {
     const [title, ratio] = [`${name} ${row.quantity}`, row.ratio.toFixed(3)]
     print(title, row.released, row.present, ratio, String(row.ceiling), workloads[name]?.description ?? '')
     if (!row.passes)
-      failures.push(`${title} must be above 0 and at most ${row.ceiling} times ${baseline}, got ${ratio}`)
+      failures.push(`${title} must be above 0 and at most ${row.ceiling} times ${baselineVersion}, got ${ratio}`)
   }
 }
 

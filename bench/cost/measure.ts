@@ -22,7 +22,7 @@ const timeoutMs = 900_000
  * Number of seeds to average over. A single extra random draw changes which peers are chosen, but the mean of several
  * seeds varies much less.
  */
-const trafficSeeds = 4
+const defaultSeedCount = 4
 
 /**
  * Flags that make V8 single-threaded and avoid full garbage collections, which would only occur in some runs and would
@@ -53,7 +53,7 @@ export async function measure(name: string, { probe, released, present }: Builds
       return [{ instructions: instructionsBetweenReadings(readings) / operations }]
     }
     if (server !== undefined) return [await run([...seededNode(1), ...args, await server.createDatabase()])]
-    const { seeds = trafficSeeds } = workload as TrafficWorkload
+    const { seeds = defaultSeedCount } = workload as TrafficWorkload
     const runs: Counts[] = []
     for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNode(seed), ...args]))
     return runs

@@ -8,7 +8,7 @@ import type { WorkloadCluster } from './probe/workload-cluster.js'
 import { checkConsistent, checkMembers, createSimulation } from './simulated.js'
 import type { Counts } from './workload.js'
 
-const formingMs = 8_000
+const clusterFormationMs = 8_000
 /** How long the partition phase and the healing phase are each measured. */
 const phaseMs = 10_000
 
@@ -16,7 +16,7 @@ const phaseMs = 10_000
  * Splits a cluster into two halves, has each peer write a key, and heals the partition. Returns the mean counts per
  * peer.
  */
-export async function partition(cluster: WorkloadCluster, size: number): Promise<Counts> {
+export async function measurePartition(cluster: WorkloadCluster, size: number): Promise<Counts> {
   const sim = await createSimulation(cluster, { peers: size, loss: 0.01 })
   const connections = countConnections()
   const runPhase = async (): Promise<{ bytes: number; connections: number }> => {
@@ -25,7 +25,7 @@ export async function partition(cluster: WorkloadCluster, size: number): Promise
     return { bytes: (sim.stats().bytes - bytesBefore) / size, connections: (connections() - connectionsBefore) / size }
   }
 
-  await sim.run(formingMs)
+  await sim.run(clusterFormationMs)
   checkMembers(sim, 'before the split', () => true)
 
   sim.partition([...sim.peers.keys()].filter((i) => i % 2 === 0))

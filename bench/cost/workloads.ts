@@ -2,9 +2,9 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Telepathine } from '../../lib/index.js'
-import { catchUp } from './catch-up.js'
+import { measureCatchUp } from './catch-up.js'
 import type * as DatabaseWorkloads from './database-workloads.js'
-import { partition } from './partition.js'
+import { measurePartition } from './partition.js'
 import type { WorkloadCluster } from './probe/workload-cluster.js'
 import type { Counts, Round, Workload } from './workload.js'
 
@@ -26,57 +26,73 @@ export const workloads: Readonly<Record<string, Workload>> = {
   events: {
     kind: 'instructions',
     description: 'say to hear, 100 bytes',
-    prepare: (cluster) => events(cluster, 10_000, text),
+    prepare: (cluster) => prepareEvents(cluster, 10_000, text),
   },
   objects: {
     kind: 'instructions',
     description: 'say to hear, a small object',
     prepare: (cluster) =>
-      events(cluster, 6_000, (i) => ({ i, user: 'ada', room: 'lobby', text: 'how are you today?' })),
+      prepareEvents(cluster, 6_000, (i) => ({ i, user: 'ada', room: 'lobby', text: 'how are you today?' })),
   },
-  sets: { kind: 'instructions', description: 'set to know, over 2,000 keys', prepare: sets },
-  map: { kind: 'instructions', description: 'a map write reaches the other peer', prepare: mapWrites },
-  newcomer: { kind: 'instructions', description: 'one of 20,000 keys reaches a newcomer', prepare: newcomer },
-  listing: { kind: 'instructions', description: 'one of 20,000 keys in getRemoteKeys', prepare: listing },
-  calls: { kind: 'instructions', description: 'a call, 64 at a time', prepare: (cluster) => echoes(cluster, 64, 64) },
-  call: { kind: 'instructions', description: 'a call, one at a time', prepare: (cluster) => echoes(cluster, 1, 1_200) },
+  sets: { kind: 'instructions', description: 'set to know, over 2,000 keys', prepare: prepareSets },
+  map: { kind: 'instructions', description: 'a map write reaches the other peer', prepare: prepareMapWrites },
+  newcomer: { kind: 'instructions', description: 'one of 20,000 keys reaches a newcomer', prepare: prepareInitialSync },
+  listing: { kind: 'instructions', description: 'one of 20,000 keys in getRemoteKeys', prepare: prepareKeyListing },
+  calls: {
+    kind: 'instructions',
+    description: 'a call, 64 at a time',
+    prepare: (cluster) => prepareEchoCalls(cluster, 64, 64),
+  },
+  call: {
+    kind: 'instructions',
+    description: 'a call, one at a time',
+    prepare: (cluster) => prepareEchoCalls(cluster, 1, 1_200),
+  },
   // Disable the optimizing compiler, whose work would outweigh that of idle peers.
-  idle: { kind: 'instructions', description: 'a second of one of 8 idle peers', v8Flags: ['--no-opt'], prepare: idle },
+  idle: {
+    kind: 'instructions',
+    description: 'a second of one of 8 idle peers',
+    v8Flags: ['--no-opt'],
+    prepare: prepareIdle,
+  },
   // With about a third of the seeds, a new observer opens one extra connection. Each of those would shift a mean of
   // four seeds by 5%.
-  joining: { kind: 'traffic', description: 'a newcomer joins 24 settled peers', seeds: 20, count: joining },
-  forming: { kind: 'traffic', description: '32 peers start together', count: forming },
-  resting: { kind: 'traffic', description: 'a second of one of 8 idle peers', count: resting },
+  joining: { kind: 'traffic', description: 'a newcomer joins 24 settled peers', seeds: 20, count: measureJoinTraffic },
+  forming: { kind: 'traffic', description: '32 peers start together', count: measureFormationTraffic },
+  resting: { kind: 'traffic', description: 'a second of one of 8 idle peers', count: measureIdleTraffic },
   job: databaseWorkload('job', 'a peer enqueues a job on PostgreSQL, runs it and reads its outcome'),
   delivery: databaseWorkload('delivery', 'a job on PostgreSQL for an idle worker on another peer'),
   backlog: databaseWorkload('backlog', 'one of 30 waiting jobs on PostgreSQL, at concurrency 1'),
   polling: databaseWorkload('polling', '50 calls of progress() for a waiting job on PostgreSQL'),
   session: databaseWorkload('session', 'round trips to PostgreSQL of a request with a session'),
-  set: { kind: 'instructions', description: 'a set reaches all of 8 peers, one at a time', prepare: singleSets },
-  spreading: { kind: 'traffic', description: 'a set reaches all of 8 peers, one at a time', count: spreading },
-  counter: { kind: 'traffic', description: 'memory of one of 10,000 counters on a peer', count: counters },
+  set: { kind: 'instructions', description: 'a set reaches all of 8 peers, one at a time', prepare: prepareSingleSets },
+  spreading: { kind: 'traffic', description: 'a set reaches all of 8 peers, one at a time', count: measureSetTraffic },
+  counter: { kind: 'traffic', description: 'memory of one of 10,000 counters on a peer', count: measureCounterMemory },
   split40: partitionWorkload(40),
   split80: partitionWorkload(80),
-  narrow: { kind: 'traffic', description: 'a returning peer gets 3 MB of keys at 2 Mbit/s', count: catchUp },
+  narrow: { kind: 'traffic', description: 'a returning peer gets 3 MB of keys at 2 Mbit/s', count: measureCatchUp },
 }
 
-async function events(cluster: WorkloadCluster, count: number, valueOf: (i: number) => unknown): Promise<Round> {
-  const [sender, receiver] = await cluster.pair()
+async function prepareEvents(cluster: WorkloadCluster, count: number, valueOf: (i: number) => unknown): Promise<Round> {
+  const [sender, receiver] = await cluster.startPair()
   let heard = 0
   receiver.hear('n', () => void heard++)
-  return bursts(cluster, count, { write: (i) => sender.say('n', valueOf(i)), arrived: () => heard })
+  return createBurstRound(cluster, count, { write: (i) => sender.say('n', valueOf(i)), arrived: () => heard })
 }
 
-async function sets(cluster: WorkloadCluster): Promise<Round> {
-  const [sender, receiver] = await cluster.pair()
+async function prepareSets(cluster: WorkloadCluster): Promise<Round> {
+  const [sender, receiver] = await cluster.startPair()
   let known = 0
   receiver.know('*', () => void known++)
-  return bursts(cluster, 6_000, { write: (i) => sender.set(`key${i % 2_000}`, text(i)), arrived: () => known })
+  return createBurstRound(cluster, 6_000, {
+    write: (i) => sender.set(`key${i % 2_000}`, text(i)),
+    arrived: () => known,
+  })
 }
 
-async function singleSets(cluster: WorkloadCluster): Promise<Round> {
+async function prepareSingleSets(cluster: WorkloadCluster): Promise<Round> {
   const [count, delayMs] = [200, 20]
-  const [sender, ...receivers] = await cluster.grow(8, 10_000)
+  const [sender, ...receivers] = await cluster.addPeers(8, 10_000)
   let [written, known] = [0, 0]
   for (const receiver of receivers) receiver.know('key', () => void known++)
   return async () => {
@@ -89,29 +105,29 @@ async function singleSets(cluster: WorkloadCluster): Promise<Round> {
   }
 }
 
-async function spreading(cluster: WorkloadCluster): Promise<Counts> {
-  const round = await singleSets(cluster)
+async function measureSetTraffic(cluster: WorkloadCluster): Promise<Counts> {
+  const round = await prepareSingleSets(cluster)
   let count = 0
   const { datagrams, bytes } = await cluster.activity.measure(async () => (count = await round()))
   return { datagrams: datagrams / count, bytes: bytes / count }
 }
 
-async function mapWrites(cluster: WorkloadCluster): Promise<Round> {
-  const [sender, receiver] = await cluster.pair()
+async function prepareMapWrites(cluster: WorkloadCluster): Promise<Round> {
+  const [sender, receiver] = await cluster.startPair()
   const [original, copy] = [sender.map('m'), receiver.map('m')]
   let written = 0
   const write = (i: number): void => {
     original.set(`key${i % 2_000}`, text(i))
     if (++written % burstSize === 0) original.set('written', written)
   }
-  return bursts(cluster, 4_000, { write, arrived: () => Number(copy.get('written') ?? 0) })
+  return createBurstRound(cluster, 4_000, { write, arrived: () => Number(copy.get('written') ?? 0) })
 }
 
 /**
  * Returns a round that writes in bursts. Each burst is written in one event loop iteration, and must arrive before the
  * next.
  */
-function bursts(
+function createBurstRound(
   cluster: WorkloadCluster,
   count: number,
   flow: { write(i: number): unknown; arrived(): number },
@@ -132,7 +148,7 @@ async function startKeyOwner(cluster: WorkloadCluster): Promise<Telepathine> {
   return owner
 }
 
-async function newcomer(cluster: WorkloadCluster): Promise<Round> {
+async function prepareInitialSync(cluster: WorkloadCluster): Promise<Round> {
   const { name } = await startKeyOwner(cluster)
   return async () => {
     const peer = await cluster.start().ready()
@@ -142,14 +158,14 @@ async function newcomer(cluster: WorkloadCluster): Promise<Round> {
   }
 }
 
-async function listing(cluster: WorkloadCluster): Promise<Round> {
+async function prepareKeyListing(cluster: WorkloadCluster): Promise<Round> {
   const owner = await startKeyOwner(cluster)
   const list = (): number => owner.getRemoteKeys(owner.name).length
   return () => Promise.resolve(list() + list())
 }
 
-async function echoes(cluster: WorkloadCluster, concurrency: number, callsPerCaller: number): Promise<Round> {
-  const [first, second] = await cluster.pair()
+async function prepareEchoCalls(cluster: WorkloadCluster, concurrency: number, callsPerCaller: number): Promise<Round> {
+  const [first, second] = await cluster.startPair()
   const [caller, worker] = [new cluster.library.Dispatcher(first), new cluster.library.Dispatcher(second)]
   worker.serve('echo', (value) => value, { concurrency: 256 })
   await cluster.time.advance(1_000)
@@ -163,26 +179,26 @@ async function echoes(cluster: WorkloadCluster, concurrency: number, callsPerCal
   return () => Promise.all(Array.from({ length: concurrency }, runCalls)).then(() => concurrency * callsPerCaller)
 }
 
-async function idle(cluster: WorkloadCluster): Promise<Round> {
+async function prepareIdle(cluster: WorkloadCluster): Promise<Round> {
   const [size, seconds] = [8, 15]
-  await cluster.grow(size, settleMs)
+  await cluster.addPeers(size, settleMs)
   return () => cluster.time.advance(seconds * 1_000).then(() => size * seconds)
 }
 
-async function joining(cluster: WorkloadCluster): Promise<Counts> {
-  await cluster.grow(24, settleMs)
-  const { connections, bytes } = await cluster.activity.measure(() => cluster.grow(1, postJoinMs))
+async function measureJoinTraffic(cluster: WorkloadCluster): Promise<Counts> {
+  await cluster.addPeers(24, settleMs)
+  const { connections, bytes } = await cluster.activity.measure(() => cluster.addPeers(1, postJoinMs))
   return { connections, bytes }
 }
 
-async function forming(cluster: WorkloadCluster): Promise<Counts> {
-  const { connections, bytes } = await cluster.activity.measure(() => cluster.grow(32, postJoinMs))
+async function measureFormationTraffic(cluster: WorkloadCluster): Promise<Counts> {
+  const { connections, bytes } = await cluster.activity.measure(() => cluster.addPeers(32, postJoinMs))
   return { connections, bytes }
 }
 
-async function resting(cluster: WorkloadCluster): Promise<Counts> {
+async function measureIdleTraffic(cluster: WorkloadCluster): Promise<Counts> {
   const [size, seconds] = [8, 60]
-  await cluster.grow(size, settleMs)
+  await cluster.addPeers(size, settleMs)
   const count = async (): Promise<{ wakes: number; bytes: number }> => {
     const { timers, cancellations, reads, bytes } = await cluster.activity.measure(() =>
       cluster.time.advance(seconds * 1_000),
@@ -191,20 +207,20 @@ async function resting(cluster: WorkloadCluster): Promise<Counts> {
     return { wakes: (timers + cancellations + reads) / size / seconds, bytes: bytes / size / seconds }
   }
   const { wakes, bytes } = await count()
-  const [guest] = await cluster.grow(1, postJoinMs)
-  await guest?.stop()
+  const [temporaryPeer] = await cluster.addPeers(1, postJoinMs)
+  await temporaryPeer?.stop()
   await cluster.time.advance(settleMs)
   return { wakes, bytes, 'wakes, 1 left': (await count()).wakes }
 }
 
 /** Measures the memory per counter, with one peer adding to each counter and the other reading it. */
-async function counters(cluster: WorkloadCluster): Promise<Counts> {
-  const [writer, reader] = await cluster.pair()
+async function measureCounterMemory(cluster: WorkloadCluster): Promise<Counts> {
+  const [writer, reader] = await cluster.startPair()
   let written = 0
   const write = (): boolean => writer.counter(`user:${written++}`).add()
   const arrived = (): number => (written > 0 && reader.counter(`user:${written - 1}`).value === 1 ? written : 0)
   const bytesAfter = async (count: number): Promise<number> => {
-    await bursts(cluster, count, { write, arrived })()
+    await createBurstRound(cluster, count, { write, arrived })()
     // Give the logs time to drop their copies of the writes.
     await cluster.time.advance(postJoinMs)
     return usedBytes(cluster)
@@ -243,5 +259,5 @@ function databaseWorkload(name: keyof typeof DatabaseWorkloads, description: str
 /** Defines a partition workload. It only uses two seeds, because four would take minutes of CPU time. */
 function partitionWorkload(size: number): Workload {
   const description = `one of ${size} peers that split in halves and heal`
-  return { kind: 'traffic', description, seeds: 2, count: (cluster) => partition(cluster, size) }
+  return { kind: 'traffic', description, seeds: 2, count: (cluster) => measurePartition(cluster, size) }
 }

@@ -14,14 +14,14 @@ import { log } from '../lib/report.js'
 import { summarize, type SampleStats } from '../lib/sample.js'
 import { now, sleep } from '../lib/time.js'
 
-const killEvery = 200
+const peersPerKill = 200
 const sampleCount = 60
 
 /**
  * Cycles through up to `count` guests within `durationMs`. Returns how many there were, and the memory usage of the
  * long-lived peer.
  */
-export async function hostGuests(
+export async function runPeerChurn(
   count: number,
   durationMs: number,
 ): Promise<Record<string, number | SampleStats | undefined>> {
@@ -40,7 +40,7 @@ export async function hostGuests(
     }
     await guests.call('replace', seed, forgetAfterMS)
     await host.call('use')
-    if (++guestCount % killEvery === 0) {
+    if (++guestCount % peersPerKill === 0) {
       guests.signal('SIGKILL')
       guests = await spawnChild<GuestCommands>('guests')
     }

@@ -19,9 +19,9 @@ import { freePorts } from '../lib/peers.js'
 import { log } from '../lib/report.js'
 import { now, sleep } from '../lib/time.js'
 import { directories, maxDirectoryBytes, processDirectories, directorySizes, type Directory } from './directories.js'
-import { hostGuests } from './guests.js'
+import { runPeerChurn } from './guests.js'
 import { MessageModel, type Incarnation } from './messages.js'
-import type { Observation, Operation, View } from './operations.js'
+import type { Observation, Operation, TableContents } from './operations.js'
 import { TableModel } from './tables.js'
 import { activeTables, allTables, generateCleanup, generateStep, retiredTables } from './workload.js'
 
@@ -59,8 +59,8 @@ const messages = new MessageModel(incarnations, reportDifference)
 const counts: Record<string, number> = {}
 const count = (what: string): void => void (counts[what] = (counts[what] ?? 0) + 1)
 let live: Member[] = []
-let [round, step, differences, slowestMs] = [0, 0, 0, 0]
-let unread = ''
+let [round, step, differences, slowestSettleMs] = [0, 0, 0, 0]
+let partialJournalLine = ''
 
 const shouldContinue = (): boolean => differences < maxDifferences
 
@@ -134,8 +134,8 @@ async function end(member: Member, operations: Operation[], isKill: boolean): Pr
 }
 
 function readJournal(): void {
-  const lines = (unread + readFileSync(journal, 'utf8')).split('\n')
-  unread = lines.pop() ?? ''
+  const lines = (partialJournalLine + readFileSync(journal, 'utf8')).split('\n')
+  partialJournalLine = lines.pop() ?? ''
   for (const line of lines) {
     const [serial, seen] = JSON.parse(line) as [number, Observation]
     messages.observe(incarnations[serial] as Member, seen)
@@ -147,7 +147,7 @@ async function settle(shared: string[], ended?: Member, killed?: Member): Promis
   const writers = ended === undefined ? live : [...live, ended]
   const names = [...shared, ...writers.map(({ name }) => `keys ${name}`)]
   const startedAt = now()
-  let views: View[]
+  let views: TableContents[]
   let found: string[]
   do {
     await sleep(200)
@@ -158,11 +158,11 @@ async function settle(shared: string[], ended?: Member, killed?: Member): Promis
     found = [
       ...tables.differences(views),
       ...writers.flatMap((sender) => messages.findMissingEvents(sender, live, sender === killed)),
-      ...messages.unfinished(killed),
+      ...messages.findUnfinishedTasks(killed),
       ...lists.filter((list) => String([...list].sort()) !== members).map((list) => `alive for ${list.join(', ')}`),
     ]
   } while (found.length > 0 && now() - startedAt < settleTimeoutMs)
-  slowestMs = Math.max(slowestMs, now() - startedAt)
+  slowestSettleMs = Math.max(slowestSettleMs, now() - startedAt)
   for (const difference of found) reportDifference(difference)
   tables.adopt(views[0] ?? {})
   messages.closeRound(killed)
@@ -215,14 +215,14 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
 async function reportMemory(minute: number): Promise<void> {
   const metrics = await (await fetch(`http://${first.name}/metrics`)).text()
   const held = metrics.matchAll(/^telepathine_((?:members|shared_entries|(?:shared|state|event)_bytes)\S*) (\d+)$/gm)
-  const figures = {
+  const stats = {
     ...(await first.child.call('memory')),
     ...Object.fromEntries([...held].map(([, name = '', value]) => [name.replaceAll('"', ''), Number(value)])),
     'live maps': tables.countNonEmpty('map'),
     'live counters': tables.countNonEmpty('counter'),
     ...directorySizes(runDir),
   }
-  console.log(JSON.stringify({ minute, round, processes: incarnations.length, ...figures }))
+  console.log(JSON.stringify({ minute, round, processes: incarnations.length, ...stats }))
 }
 
 /**
@@ -254,7 +254,7 @@ live.push(first)
 for (const directory of processDirectories.slice(1)) live.push(await start(undefined, directory, [first.name], []))
 log(`seed ${seed}, ${minutes} minutes, Node.js ${process.version}`)
 await reportMemory(0)
-const hosting = guests > 0 ? hostGuests(guests, minutes * 60_000) : undefined
+const peerChurn = guests > 0 ? runPeerChurn(guests, minutes * 60_000) : undefined
 const startedAt = now()
 let ended: Member | undefined
 for (let i = 1; i <= reportCount && shouldContinue(); i++) {
@@ -270,7 +270,9 @@ for (let i = 1; i <= reportCount && shouldContinue(); i++) {
     await settle(activeTables(round))
   }
 }
-if (hosting !== undefined && shouldContinue()) console.log(JSON.stringify(await hosting))
+if (peerChurn !== undefined && shouldContinue()) console.log(JSON.stringify(await peerChurn))
 if (shouldContinue()) await checkDirectories()
-console.log(JSON.stringify({ ...counts, ...messages.counts, 'slowest check, ms': Math.round(slowestMs), differences }))
+console.log(
+  JSON.stringify({ ...counts, ...messages.counts, 'slowest check, ms': Math.round(slowestSettleMs), differences }),
+)
 process.exit(differences === 0 ? 0 : 1)

@@ -55,7 +55,7 @@ export class MessageModel {
 
   observe(by: Incarnation, seen: Observation): void {
     const context = seen.kind === 'heard' ? this.#describeContext(by, seen.sender, seen.serial) : ''
-    if (!this.#accepts(by, seen))
+    if (!this.#isValidObservation(by, seen))
       this.#reportDifference(`process ${by.serial} must not report ${JSON.stringify(seen)}${context}`)
   }
 
@@ -77,7 +77,7 @@ export class MessageModel {
   }
 
   /** Describes the calls and jobs that have no outcome, excluding those whose caller was killed. */
-  unfinished(killed: Incarnation | undefined): string[] {
+  findUnfinishedTasks(killed: Incarnation | undefined): string[] {
     const open = [...this.#tasks.values()].filter(({ outcome, caller }) => outcome === undefined && caller !== killed)
     return open.map(({ operation }) => `${JSON.stringify(operation)} has no outcome`)
   }
@@ -106,7 +106,7 @@ export class MessageModel {
     this.#tasks.clear()
   }
 
-  #accepts(by: Incarnation, seen: Observation): boolean {
+  #isValidObservation(by: Incarnation, seen: Observation): boolean {
     if (seen.kind === 'error') return false
     if (seen.kind === 'saw') {
       const before = by.latest.get(seen.owner) ?? 0

@@ -9,7 +9,7 @@ export type Write = { id: number; table: string } & (
 )
 
 /** Publishes event number `serial` of the process `sender`. */
-export type Say = { kind: 'say'; id: number; sender: number; serial: number }
+export type PublishOperation = { kind: 'say'; id: number; sender: number; serial: number }
 
 export type Call = { kind: 'call'; id: number; throws: boolean; idempotent: boolean }
 
@@ -19,7 +19,7 @@ export type Call = { kind: 'call'; id: number; throws: boolean; idempotent: bool
  */
 export type Job = { kind: 'job'; id: number; failures: number; token?: string }
 
-export type Operation = Write | Say | Call | Job
+export type Operation = Write | PublishOperation | Call | Job
 
 /** Maximum number of attempts per job. */
 export const maxAttempts = 3
@@ -46,7 +46,7 @@ export type Observation =
  * The contents of the tables as one process reads them. Each table maps keys to value IDs, except that a counter has
  * its total under the key `sum`.
  */
-export type View = Record<string, Record<string, number>>
+export type TableContents = Record<string, Record<string, number>>
 
 /**
  * Returns the value that an operation carries. It is usually about 80 bytes, and occasionally too large for a datagram.

@@ -1,30 +1,31 @@
 /** The model of keys, maps and counters. */
-import type { View, Write } from './operations.js'
+import type { TableContents, Write } from './operations.js'
 
 /** The possible values of one key or counter total. A value of 0 means that it is absent. */
-interface Cell {
+interface ExpectedValue {
   candidates: { value: number; step: number }[]
   /** The step of the latest write that can't be lost. It supersedes the candidates from earlier steps. */
   step: number
 }
 
-const settledCell = (value: number): Cell => ({ candidates: [{ value, step: -1 }], step: -1 })
+const knownValue = (value: number): ExpectedValue => ({ candidates: [{ value, step: -1 }], step: -1 })
 
 /**
  * Tracks which values each table may hold. A cell only has several candidates until the processes agree on one of them.
  */
 export class TableModel {
-  readonly #tables = new Map<string, Map<string, Cell>>()
+  readonly #tables = new Map<string, Map<string, ExpectedValue>>()
   /** For each counter, the additions that could be lost in a kill, in order. */
-  readonly #unsafeAmounts = new Map<string, number[]>()
+  readonly #possiblyLostAmounts = new Map<string, number[]>()
 
   /** Applies a write. A later step always wins, but within one step, any writer can win. */
   apply(write: Write, step: number, mayBeLost: boolean): void {
     const { table } = write
     if (write.kind === 'clear') return this.remove(table)
-    const cell = this.#cell(table, write.kind === 'add' ? 'sum' : write.key)
+    const cell = this.#getOrCreateExpected(table, write.kind === 'add' ? 'sum' : write.key)
     if (write.kind === 'add') {
-      if (mayBeLost) this.#unsafeAmounts.set(table, [...(this.#unsafeAmounts.get(table) ?? []), write.amount])
+      if (mayBeLost)
+        this.#possiblyLostAmounts.set(table, [...(this.#possiblyLostAmounts.get(table) ?? []), write.amount])
       else for (const sum of cell.candidates) sum.value += write.amount
       return
     }
@@ -38,13 +39,14 @@ export class TableModel {
   }
 
   /** Describes each cell that differs between the views, or has a value that the model does not allow. */
-  differences(views: readonly View[]): string[] {
-    return [...this.#cells(views)].flatMap(({ table, key, values }) => {
-      const cell = this.#tables.get(table)?.get(key) ?? settledCell(0)
+  differences(views: readonly TableContents[]): string[] {
+    return [...this.#iterateKeys(views)].flatMap(({ table, key, values }) => {
+      const cell = this.#tables.get(table)?.get(key) ?? knownValue(0)
       let allowed = cell.candidates.filter(({ step }) => step >= cell.step).map(({ value }) => value)
       // A killed process may lose its last additions to a counter, but only as a suffix: if one arrived, so did all
       // earlier ones.
-      for (const amount of this.#unsafeAmounts.get(table) ?? []) allowed = [...allowed, (allowed.at(-1) ?? 0) + amount]
+      for (const amount of this.#possiblyLostAmounts.get(table) ?? [])
+        allowed = [...allowed, (allowed.at(-1) ?? 0) + amount]
       const isValid = values.every((value) => value === values[0] && allowed.includes(value))
       return isValid
         ? []
@@ -53,13 +55,13 @@ export class TableModel {
   }
 
   /** Accepts a view's values as the only allowed ones from now on. */
-  adopt(view: View): void {
-    for (const { table, key, values } of this.#cells([view])) {
+  adopt(view: TableContents): void {
+    for (const { table, key, values } of this.#iterateKeys([view])) {
       const [value = 0] = values
       if (value === 0) this.#tables.get(table)?.delete(key)
-      else Object.assign(this.#cell(table, key), settledCell(value))
+      else Object.assign(this.#getOrCreateExpected(table, key), knownValue(value))
     }
-    this.#unsafeAmounts.clear()
+    this.#possiblyLostAmounts.clear()
   }
 
   /** Counts the non-empty tables of the given kind. */
@@ -68,7 +70,7 @@ export class TableModel {
   }
 
   /** Yields every cell of the viewed tables that exists in the model or in any view. */
-  *#cells(views: readonly View[]): Generator<{ table: string; key: string; values: number[] }> {
+  *#iterateKeys(views: readonly TableContents[]): Generator<{ table: string; key: string; values: number[] }> {
     for (const table of Object.keys(views[0] ?? {})) {
       const read = views.flatMap((view) => Object.keys(view[table] ?? {}))
       for (const key of new Set([...(this.#tables.get(table)?.keys() ?? []), ...read])) {
@@ -77,9 +79,9 @@ export class TableModel {
     }
   }
 
-  #cell(table: string, key: string): Cell {
-    const cells = this.#tables.get(table) ?? new Map<string, Cell>()
-    const cell = cells.get(key) ?? settledCell(0)
+  #getOrCreateExpected(table: string, key: string): ExpectedValue {
+    const cells = this.#tables.get(table) ?? new Map<string, ExpectedValue>()
+    const cell = cells.get(key) ?? knownValue(0)
     this.#tables.set(table, cells.set(key, cell))
     return cell
   }

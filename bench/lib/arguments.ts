@@ -18,7 +18,7 @@ export interface Arguments {
   /** Whether to run this part of the script. If the command line names no parts, all of them run. */
   runsPart(part: string): boolean
   /** Whether to measure this system. An alternative must be installed, and selected with `--rivals` or `--only`. */
-  includesSystem(side: SystemName): boolean
+  includesSystem(system: SystemName): boolean
 }
 
 /** Parses the command-line options that all benchmark scripts share. */
@@ -39,9 +39,9 @@ export function readArguments(parts: readonly string[] = []): Arguments {
   if (unknownPart !== undefined) throw new Error(`the parts are ${parts.join(', ') || 'none'}, got ${unknownPart}`)
   const { json, quick, only, profile } = values
   const all = ['ours', ...alternativeNames]
-  const unknown = only?.find((side) => !all.includes(side))
+  const unknown = only?.find((system) => !all.includes(system))
   if (unknown !== undefined) throw new Error(`--only ${unknown}: one of ${all.join(', ')}`)
-  const isAlternative = (side: string): side is AlternativeName => (alternativeNames as string[]).includes(side)
+  const isAlternative = (system: string): system is AlternativeName => (alternativeNames as string[]).includes(system)
   const rivals = values.rivals || only?.some(isAlternative) === true
   if (rivals) installAlternatives()
   if (profile !== undefined) childFlags.push('--cpu-prof', `--cpu-prof-dir=${profile}`)
@@ -51,8 +51,8 @@ export function readArguments(parts: readonly string[] = []): Arguments {
     repetitions: values.repetitions === undefined ? (quick ? 1 : undefined) : Number(values.repetitions),
     minutes: values.minutes === undefined ? undefined : Number(values.minutes),
     runsPart: (part) => positionals.length === 0 || positionals.includes(part),
-    includesSystem: (side) =>
-      (only === undefined || only.includes(side)) &&
-      (!isAlternative(side) || (rivals && !('missing' in getAvailability(side)))),
+    includesSystem: (system) =>
+      (only === undefined || only.includes(system)) &&
+      (!isAlternative(system) || (rivals && !('missing' in getAvailability(system)))),
   }
 }

@@ -2,17 +2,17 @@ import { readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { programs } from '../../build/contents.js'
-import { dependenciesPlugin, writePackages } from '../../build/plugins.js'
+import { dependenciesPlugin, writePackagesModules } from '../../build/plugins.js'
 import { benchDir } from './directories.js'
 
-let building: Promise<void> | undefined
+let buildPromise: Promise<void> | undefined
 
 /**
  * Bundles lib/ and the child scripts into bench/dist, the same way that the package is bundled. Running a TypeScript
  * loader, or loading hundreds of modules, in each of 32 processes would distort the measurements.
  */
 export function build(): Promise<void> {
-  return (building ??= process.env['BENCH_BUILT'] === undefined ? bundle() : Promise.resolve())
+  return (buildPromise ??= process.env['BENCH_BUILT'] === undefined ? bundle() : Promise.resolve())
 }
 
 async function bundle(): Promise<void> {
@@ -44,7 +44,7 @@ async function bundle(): Promise<void> {
       ],
     },
   })
-  writePackages(dist)
+  writePackagesModules(dist)
   const imports = { '#packages': './lib/common/packages.js' }
   writeFileSync(join(dist, 'package.json'), JSON.stringify({ type: 'module', imports }))
   process.env['BENCH_BUILT'] = '1'

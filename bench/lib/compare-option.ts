@@ -1,5 +1,5 @@
 import type { Arguments } from './arguments.js'
-import type { Figure } from './figure.js'
+import type { MetricResult } from './metric-result.js'
 import { freshEachRound, runInterleaved, type RoundResults } from './interleave.js'
 import type { AlternativeName } from './alternatives.js'
 
@@ -19,7 +19,7 @@ export interface OptionComparison<Metric extends string> {
 export async function compareOption<Metric extends string>(
   args: Pick<Arguments, 'includesSystem'>,
   { part, units, rounds, measure, rivals = {} }: OptionComparison<Metric>,
-): Promise<Figure[]> {
+): Promise<MetricResult[]> {
   const metrics = Object.keys(units) as Metric[]
   const labeled = (label: string, valueOf: (name: Metric) => number): RoundResults<string> =>
     Object.fromEntries(metrics.map((name) => [`${name} ${label}`, valueOf(name)]))
@@ -35,9 +35,9 @@ export async function compareOption<Metric extends string>(
     }
   }
 
-  const others = Object.entries(rivals).map(([rival, measureRival]) => {
-    const start = freshEachRound(() => measureRival().then((values) => labeled('with', (name) => values[name])))
-    return [rival, start] as const
+  const others = Object.entries(rivals).map(([alternative, measureAlternative]) => {
+    const start = freshEachRound(() => measureAlternative().then((values) => labeled('with', (name) => values[name])))
+    return [alternative, start] as const
   })
   const starters = { ours: async () => ({ measure: measureBoth }), ...Object.fromEntries(others) }
   const columns = await runInterleaved<string>(args, starters, { rounds })

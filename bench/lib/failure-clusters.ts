@@ -5,7 +5,7 @@ import { ProcessCluster } from './cluster.js'
 import { blockInbound } from './firewall.js'
 import { payload } from './payload.js'
 import { freePorts } from './peers.js'
-import { joinAll, startSerfs } from './serf.js'
+import { joinAll, startSerfAgents } from './serf.js'
 import { startNats, type Server } from './servers.js'
 import { now, sleep, until } from './time.js'
 
@@ -119,7 +119,7 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
 }
 
 async function serf(count: number): Promise<FailureCluster> {
-  const agents = await startSerfs(count)
+  const agents = await startSerfAgents(count)
   await joinAll(agents)
   await until(
     `${count} agents know each other`,
@@ -158,11 +158,11 @@ export const failureClusters = {
 
 /** Measures one failure in a new cluster. The first member never fails, because the others joined through it. */
 export async function measureOneFailure(
-  side: keyof typeof failureClusters,
+  system: keyof typeof failureClusters,
   count: number,
   failure: Failure,
 ): Promise<{ ms: number }> {
-  const cluster = await failureClusters[side](count)
+  const cluster = await failureClusters[system](count)
   await cluster.warmUpConnections()
   // Wait less before a kill, because detecting a closed connection doesn't depend on learned intervals.
   await sleep(failure === 'SIGKILL' ? settleMs / 2 : settleMs)

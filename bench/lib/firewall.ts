@@ -13,7 +13,7 @@ const rules = `table ${table} {
 }`
 
 /** The most recently assigned group ID, or undefined while the firewall is off. */
-let lastGroup: number | undefined
+let lastGroupId: number | undefined
 
 const nft = (commands: string): void => void execFileSync('nft', [commands])
 
@@ -33,7 +33,7 @@ export async function startFirewall(): Promise<void> {
     firewallUnavailableReason() ?? ((await enterNetworkNamespace('root')) ? undefined : 'it got no network namespace')
   if (reason !== undefined) throw new Error(`the benchmark cannot run: ${reason}`)
   nft(rules)
-  lastGroup = 50_000
+  lastGroupId = 50_000
 }
 
 /**
@@ -41,8 +41,8 @@ export async function startFirewall(): Promise<void> {
  * connections.
  */
 export function assignGroupId(): { gid?: number } {
-  if (lastGroup === undefined) return {}
-  const gid = ++lastGroup
+  if (lastGroupId === undefined) return {}
+  const gid = ++lastGroupId
   nft(`add rule ${table} output ct state new meta skgid ${gid} ct mark set ${gid}`)
   return { gid }
 }
@@ -51,7 +51,7 @@ export function assignGroupId(): { gid?: number } {
  * Drops all packets sent to a member's address, and all replies on its outbound connections. The member can still send.
  */
 export function blockInbound(pid: number, address: string): void {
-  if (lastGroup === undefined) throw new Error('call startFirewall before the processes start')
+  if (lastGroupId === undefined) throw new Error('call startFirewall before the processes start')
   nft(`add rule ${table} input meta l4proto { tcp, udp } th dport ${address.split(':').at(-1)} drop
     add rule ${table} input ct direction reply ct mark ${statSync(`/proc/${pid}`).gid} drop`)
 }

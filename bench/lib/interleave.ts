@@ -1,5 +1,5 @@
 import type { Arguments, SystemName } from './arguments.js'
-import type { Figure } from './figure.js'
+import type { MetricResult } from './metric-result.js'
 import { log } from './report.js'
 import { summarize } from './sample.js'
 import { formatNumber } from './table.js'
@@ -18,7 +18,7 @@ export interface Contender<Metric extends string> {
 export type Starters<Metric extends string> = Partial<Record<SystemName, () => Promise<Contender<Metric>>>>
 
 /** Returns the measured columns of a figure, for one metric. */
-export type Columns<Metric extends string> = (metric: Metric) => Pick<Figure, 'ours' | 'rivals' | 'gaveUp'>
+export type GetMetricStats<Metric extends string> = (metric: Metric) => Pick<MetricResult, 'ours' | 'rivals' | 'gaveUp'>
 
 /** Creates the starter for a system whose `measure` function starts and stops its own processes in each round. */
 export const freshEachRound =
@@ -34,31 +34,31 @@ export async function runInterleaved<Metric extends string>(
   args: Pick<Arguments, 'includesSystem'>,
   starters: Starters<Metric>,
   { rounds, warmUps = 0 }: { rounds: number; warmUps?: number },
-): Promise<Columns<Metric>> {
-  const sides = (Object.keys(starters) as SystemName[]).filter((side) => args.includesSystem(side))
+): Promise<GetMetricStats<Metric>> {
+  const systems = (Object.keys(starters) as SystemName[]).filter((system) => args.includesSystem(system))
   const contenders = new Map<SystemName, Contender<Metric> | undefined>()
-  const results = new Map(sides.map((side) => [side, [] as RoundResults<Metric>[]]))
+  const results = new Map(systems.map((system) => [system, [] as RoundResults<Metric>[]]))
   const gaveUp: Partial<Record<SystemName, string>> = {}
 
-  async function attempt(side: SystemName, step: () => Promise<unknown>): Promise<void> {
-    if (side in gaveUp) return
+  async function attempt(system: SystemName, step: () => Promise<unknown>): Promise<void> {
+    if (system in gaveUp) return
     try {
       await step()
     } catch (error) {
-      if (side === 'ours') throw error
-      gaveUp[side] = (error instanceof Error ? error.message : String(error)).split('\n')[0] ?? ''
-      log(`${side} failed: ${gaveUp[side]}`)
+      if (system === 'ours') throw error
+      gaveUp[system] = (error instanceof Error ? error.message : String(error)).split('\n')[0] ?? ''
+      log(`${system} failed: ${gaveUp[system]}`)
     }
   }
 
-  for (const side of sides) await attempt(side, async () => contenders.set(side, await starters[side]?.()))
+  for (const system of systems) await attempt(system, async () => contenders.set(system, await starters[system]?.()))
   for (let round = 0; round < warmUps + rounds; round++) {
-    for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
-      await attempt(side, async () => {
-        const values = (await contenders.get(side)?.measure(round)) ?? {}
+    for (const system of round % 2 === 0 ? systems : systems.toReversed()) {
+      await attempt(system, async () => {
+        const values = (await contenders.get(system)?.measure(round)) ?? {}
         if (round < warmUps) return
-        results.get(side)?.push(values)
-        log(`${side}, round ${round - warmUps + 1} of ${rounds}: ${describe(values)}`)
+        results.get(system)?.push(values)
+        log(`${system}, round ${round - warmUps + 1} of ${rounds}: ${describe(values)}`)
       })
     }
   }
@@ -66,9 +66,14 @@ export async function runInterleaved<Metric extends string>(
   await Promise.all(processes.map((each) => each.end()))
 
   return (metric) => {
-    const sampleOf = (side: SystemName) => summarize(results.get(side)?.flatMap((values) => values[metric] ?? []) ?? [])
-    const rivals = sides.filter((side) => side !== 'ours' && !(side in gaveUp))
-    return { ours: sampleOf('ours'), rivals: Object.fromEntries(rivals.map((side) => [side, sampleOf(side)])), gaveUp }
+    const sampleOf = (system: SystemName) =>
+      summarize(results.get(system)?.flatMap((values) => values[metric] ?? []) ?? [])
+    const rivals = systems.filter((system) => system !== 'ours' && !(system in gaveUp))
+    return {
+      ours: sampleOf('ours'),
+      rivals: Object.fromEntries(rivals.map((system) => [system, sampleOf(system)])),
+      gaveUp,
+    }
   }
 }
 

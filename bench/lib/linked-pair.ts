@@ -5,7 +5,7 @@ import type { Commands } from './serve.js'
 const bitsPerSecond = 10_000_000
 
 /** Runs `transfer` between two new processes of bench/children/`script`, connected by a 10 Mbit/s link. */
-export async function overLink<C extends Commands, Result>(
+export async function runOverThrottledLink<C extends Commands, Result>(
   script: string,
   transfer: (sender: Child<C>, receiver: Child<C>, link: ThrottledLink) => Promise<Result>,
 ): Promise<Result> {

@@ -1,5 +1,5 @@
 /** The microbenchmarks in `micro.ts`, each with a description of its unit of work. */
-export const parts = {
+export const microbenchmarks = {
   'codec: write': 'head of a message',
   'codec: read': 'head of a message',
   'value: encode': 'text of 100 bytes',
@@ -22,7 +22,7 @@ export const parts = {
 } as const
 
 /** The name of a microbenchmark. */
-export type PartName = keyof typeof parts
+export type MicrobenchmarkName = keyof typeof microbenchmarks
 
 /** All microbenchmark names, in table order. */
-export const partNames = Object.keys(parts) as PartName[]
+export const microbenchmarkNames = Object.keys(microbenchmarks) as MicrobenchmarkName[]

@@ -11,7 +11,7 @@ export interface JobData {
   readonly isEndless: boolean
 }
 
-export interface Setup {
+export interface QueueOptions {
   readonly url: string
   readonly concurrency: number
   /** Whether to enable optional checks for jobs whose worker was lost. They run additional statements. */
@@ -63,7 +63,7 @@ interface Graphile {
   }>
 }
 
-async function bullmqPostgres({ url, concurrency, handle }: Setup): Promise<Producer> {
+async function bullmqPostgres({ url, concurrency, handle }: QueueOptions): Promise<Producer> {
   const bullmq = requireAlternative<BullMq>('bullmq')
   bullmq.setDefaultBackendFactory(bullmq.createPostgresBackend)
   const connection = { connectionString: url, migrate: true, max: poolSize }
@@ -79,7 +79,7 @@ async function bullmqPostgres({ url, concurrency, handle }: Setup): Promise<Prod
   }
 }
 
-async function pgBoss({ url, concurrency, fastRecovery, handle }: Setup): Promise<Producer> {
+async function pgBoss({ url, concurrency, fastRecovery, handle }: QueueOptions): Promise<Producer> {
   const { PgBoss: Boss } = requireAlternative<{ PgBoss: new (options: object) => PgBoss }>('pg-boss')
   const checks = fastRecovery ? { superviseIntervalSeconds: 5, monitorIntervalSeconds: 5 } : {}
   const boss = new Boss({ connectionString: url, max: poolSize, useListenNotify: handle !== undefined, ...checks })
@@ -100,7 +100,7 @@ async function pgBoss({ url, concurrency, fastRecovery, handle }: Setup): Promis
   }
 }
 
-async function graphile({ url, handle }: Setup): Promise<Producer> {
+async function graphile({ url, handle }: QueueOptions): Promise<Producer> {
   const { Logger, run, makeWorkerUtils } = requireAlternative<Graphile>('graphile-worker')
   const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 }
   const worker = { connectionString: url, concurrentJobs: poolSize - 1, maxPoolSize: poolSize, ...batching }

@@ -29,7 +29,7 @@ export async function connectRedis(port: number, { enableAutoPipelining = true }
 }
 
 /** Waits until a server has loaded its data. The ready check in ioredis retries too slowly to time a restart. */
-export async function untilLoaded(port: number): Promise<void> {
+export async function waitForRedisLoad(port: number): Promise<void> {
   const socket = connect(port, '127.0.0.1')
   const isLoaded = async (): Promise<boolean> => {
     socket.write('DBSIZE\r\n')
@@ -39,7 +39,7 @@ export async function untilLoaded(port: number): Promise<void> {
 }
 
 /** Compacts a server's append-only file. */
-export async function rewriteLog(port: number): Promise<void> {
+export async function compactAppendOnlyFile(port: number): Promise<void> {
   const redis = await connectRedis(port)
   await redis.bgrewriteaof()
   const isDone = async (): Promise<boolean> => /^aof_rewrite_in_progress:0/m.test(await redis.info('persistence'))

@@ -33,10 +33,10 @@ interface ResponseHeader {
 /** A connection to an agent using version 1 of Serf's RPC protocol, which is a stream of MessagePack objects. */
 class SerfConnection {
   readonly #socket: Socket
-  readonly #waiting = new Map<number, { hasBody: boolean; isStream: boolean; resolve(body: unknown): void }>()
+  readonly #pendingRequests = new Map<number, { hasBody: boolean; isStream: boolean; resolve(body: unknown): void }>()
   #seq = 0
-  #rest: Buffer = Buffer.alloc(0)
-  #head: ResponseHeader | undefined
+  #unparsedBytes: Buffer = Buffer.alloc(0)
+  #pendingHeader: ResponseHeader | undefined
 
   private constructor(socket: Socket) {
     this.#socket = socket
@@ -87,35 +87,35 @@ class SerfConnection {
     waiting: { hasBody: boolean; isStream: boolean; resolve(body: unknown): void },
   ): void {
     const Seq = ++this.#seq
-    this.#waiting.set(Seq, waiting)
+    this.#pendingRequests.set(Seq, waiting)
     const parts = [packr.pack({ Command: command, Seq })]
     if (body !== undefined) parts.push(packr.pack(body))
     this.#socket.write(Buffer.concat(parts))
   }
 
   #read(bytes: Buffer): void {
-    const source = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes])
+    const source = this.#unparsedBytes.length === 0 ? bytes : Buffer.concat([this.#unparsedBytes, bytes])
     const { values, end } = decodeComplete(source)
-    this.#rest = source.subarray(end)
+    this.#unparsedBytes = source.subarray(end)
     for (const value of values) this.#handleValue(value)
   }
 
   #handleValue(value: unknown): void {
-    if (this.#head !== undefined) {
-      const { Seq } = this.#head
-      this.#head = undefined
+    if (this.#pendingHeader !== undefined) {
+      const { Seq } = this.#pendingHeader
+      this.#pendingHeader = undefined
       this.#settle(Seq, value)
       return
     }
     const head = value as ResponseHeader
     if (head.Error !== '') throw new Error(`serf: ${head.Error}`)
-    if (this.#waiting.get(head.Seq)?.hasBody === true) this.#head = head
+    if (this.#pendingRequests.get(head.Seq)?.hasBody === true) this.#pendingHeader = head
     else this.#settle(head.Seq, undefined)
   }
 
   #settle(seq: number, body: unknown): void {
-    const waiting = this.#waiting.get(seq)
-    if (waiting?.isStream === false) this.#waiting.delete(seq)
+    const waiting = this.#pendingRequests.get(seq)
+    if (waiting?.isStream === false) this.#pendingRequests.delete(seq)
     waiting?.resolve(body)
   }
 }
@@ -135,7 +135,7 @@ function decodeComplete(source: Buffer): { values: unknown[]; end: number } {
 }
 
 /** Starts agents that have not joined each other yet. */
-export async function startSerfs(count: number): Promise<SerfAgent[]> {
+export async function startSerfAgents(count: number): Promise<SerfAgent[]> {
   const ports = await freePorts(2 * count)
   return Promise.all(Array.from({ length: count }, (_, i) => startSerf(ports[2 * i] ?? 0, ports[2 * i + 1] ?? 0)))
 }

@@ -6,12 +6,12 @@ import type { MoleculerCommands } from '../children/moleculer.js'
 import type { PeersCommands } from '../children/peers.js'
 import { endAll, spawnChildren, type Child } from './child.js'
 import { freePorts, type PeerKind } from './peers.js'
-import { joinAll, startSerfs } from './serf.js'
+import { joinAll, startSerfAgents } from './serf.js'
 import { now, sleep } from './time.js'
 import { readProcessUsage } from './usage.js'
 
 /** A cluster whose members are running and ready to join each other. */
-export interface SpreadCluster {
+export interface PropagationCluster {
   readonly size: number
   /** Makes all members join. Returns the start time. */
   join(): Promise<number>
@@ -35,7 +35,11 @@ export interface SpreadCluster {
 const processCount = 4
 
 /** Creates a cluster of this library's peers or the original's, with `each` peers per process. The message is a key. */
-export async function peerCluster(kind: PeerKind, size: number, each = size / processCount): Promise<SpreadCluster> {
+export async function createPeerCluster(
+  kind: PeerKind,
+  size: number,
+  each = size / processCount,
+): Promise<PropagationCluster> {
   const children: Child<PeersCommands>[] = await spawnChildren(size / each, 'peers')
   await Promise.all(children.map((child) => child.call('load', kind)))
   const ports = await freePorts(size)
@@ -61,7 +65,7 @@ export async function peerCluster(kind: PeerKind, size: number, each = size / pr
 }
 
 /** Creates a cluster of Moleculer nodes with the TCP transporter. The message is a broadcast event. */
-export async function moleculerCluster(size: number): Promise<SpreadCluster> {
+export async function createMoleculerCluster(size: number): Promise<PropagationCluster> {
   const each = size / processCount
   const children: Child<MoleculerCommands>[] = await spawnChildren(processCount, 'moleculer')
   await Promise.all(children.map((child) => child.call('load')))
@@ -90,8 +94,8 @@ export async function moleculerCluster(size: number): Promise<SpreadCluster> {
 }
 
 /** Creates a cluster of Serf agents, with one process each. The message is a user event. */
-export async function serfCluster(size: number, seeds: 'first' | 'all'): Promise<SpreadCluster> {
-  const agents = await startSerfs(size)
+export async function createSerfCluster(size: number, seeds: 'first' | 'all'): Promise<PropagationCluster> {
+  const agents = await startSerfAgents(size)
   const seed = agents[0]?.name ?? ''
   const text = 'x'.repeat(100)
   return {

@@ -50,8 +50,8 @@ export class StallCluster {
   /** Waits until all peers are idle. Returns each one's longest event loop stall since the last call, keyed by role. */
   async longestStalls(): Promise<Map<string, number>> {
     const roles = ['writer', 'reader', 'reader with listeners'].slice(Number(this.#isWriterDead))
-    const turns = await Promise.all(this.all.map((peer) => peer.call('longest')))
-    return new Map(turns.map((ms, i) => [roles[i] as string, ms]))
+    const stallsMs = await Promise.all(this.all.map((peer) => peer.call('longest')))
+    return new Map(stallsMs.map((ms, i) => [roles[i] as string, ms]))
   }
 
   async startReaders(): Promise<void> {
@@ -82,28 +82,28 @@ export class StallCluster {
   }
 
   /** Waits until entry `n` is readable on both readers or, if `isThere` is false, on neither. */
-  untilRead(n: number, isThere = true): Promise<void> {
+  waitForEntry(n: number, isThere = true): Promise<void> {
     const has = (reader: Peer) => reader.call('has', this.#stateKind, this.#name(0), n)
-    return this.#untilReaders(`entry ${n} is ${isThere ? 'there' : 'gone'}`, async (r) => (await has(r)) === isThere)
+    return this.#waitForReaders(`entry ${n} is ${isThere ? 'there' : 'gone'}`, async (r) => (await has(r)) === isThere)
   }
 
   /**
    * Waits until both readers list the writer among their live or known peers or, if `isListed` is false, neither does.
    */
-  untilWriter(among: 'live' | 'known', isListed: boolean): Promise<void> {
+  waitForWriterStatus(among: 'live' | 'known', isListed: boolean): Promise<void> {
     const lists = async (reader: Peer) => (await reader.call(among)).includes(this.#name(0))
-    return this.#untilReaders(
+    return this.#waitForReaders(
       `the writer is ${isListed ? '' : 'not '}${among}`,
       async (r) => (await lists(r)) === isListed,
     )
   }
 
-  #untilReaders(what: string, condition: (reader: Peer) => Promise<boolean>): Promise<void> {
+  #waitForReaders(what: string, condition: (reader: Peer) => Promise<boolean>): Promise<void> {
     return until(what, async () => (await Promise.all(this.readers.map(condition))).every(Boolean), waitTimeoutMs, 100)
   }
 
   /** Freezes the readers until the writer has declared them dead, runs `meanwhile`, and then resumes them. */
-  async withoutReaders(meanwhile: () => Promise<void>): Promise<void> {
+  async withReadersFrozen(meanwhile: () => Promise<void>): Promise<void> {
     for (const reader of this.readers) reader.signal('SIGSTOP')
     await until('the readers are dead', async () => (await this.writer.call('live')).length === 0, waitTimeoutMs, 100)
     await meanwhile()

@@ -1,27 +1,27 @@
-import { meetsTarget, compareWithAlternatives, type Figure } from './figure.js'
+import { meetsTarget, compareWithAlternatives, type MetricResult } from './metric-result.js'
 import { alternativeNames, alternatives } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
 /** Arranges figures as a table, omitting empty columns. */
-function buildTable(figures: readonly Figure[]): { head: string[]; rows: string[][] } {
-  const columns: [title: string, cell: (figure: Figure) => string][] = [
+function buildTable(results: readonly MetricResult[]): { head: string[]; rows: string[][] } {
+  const columns: [title: string, cell: (result: MetricResult) => string][] = [
     ['figure', ({ name }) => name],
     ['unit', ({ unit }) => unit],
     ['ours', ({ ours }) => formatSample(ours)],
-    ...alternativeNames.map((name): [string, (figure: Figure) => string] => [
+    ...alternativeNames.map((name): [string, (result: MetricResult) => string] => [
       alternatives[name].title,
-      (figure) => figure.gaveUp?.[name] ?? formatSample(figure.rivals?.[name]),
+      (result) => result.gaveUp?.[name] ?? formatSample(result.rivals?.[name]),
     ]),
     ['better', formatComparison],
     ['target', formatTarget],
   ]
-  const used = columns.filter(([, cell], i) => i < 3 || figures.some((figure) => cell(figure) !== ''))
-  return { head: used.map(([title]) => title), rows: figures.map((figure) => used.map(([, cell]) => cell(figure))) }
+  const used = columns.filter(([, cell], i) => i < 3 || results.some((result) => cell(result) !== ''))
+  return { head: used.map(([title]) => title), rows: results.map((result) => used.map(([, cell]) => cell(result))) }
 }
 
 /** Formats figures as a table for a terminal. */
-export function formatTextTable(figures: readonly Figure[]): string[] {
-  const { head, rows } = buildTable(figures)
+export function formatTextTable(results: readonly MetricResult[]): string[] {
+  const { head, rows } = buildTable(results)
   const all = [head, ...rows]
   const widths = head.map((_, column) => Math.max(...all.map((row) => row[column]?.length ?? 0)))
   return all.map((row) =>
@@ -33,17 +33,17 @@ export function formatTextTable(figures: readonly Figure[]): string[] {
 }
 
 /** Names the winner between this library and the best alternative, with the ratio of their medians. */
-export function formatComparison(figure: Figure): string {
-  const comparison = compareWithAlternatives(figure)
+export function formatComparison(result: MetricResult): string {
+  const comparison = compareWithAlternatives(result)
   if (comparison === undefined) return ''
   const times = Number.isFinite(comparison.times) ? `, ${formatNumber(comparison.times)}×` : ''
   const better = `${comparison.isAhead ? 'telepathine' : comparison.rival}${times}`
   return { ahead: better, level: `tie (${better})`, behind: `**${better}**` }[comparison.result]
 }
 
-function formatTarget(figure: Figure): string {
-  if (figure.target === undefined) return ''
-  return `≤ ${formatNumber(figure.target.atMost)}, ${meetsTarget(figure) === true ? 'met' : 'MISSED'}`
+function formatTarget(result: MetricResult): string {
+  if (result.target === undefined) return ''
+  return `≤ ${formatNumber(result.target.atMost)}, ${meetsTarget(result) === true ? 'met' : 'MISSED'}`
 }
 
 /** Formats a sample as median (min–max). */

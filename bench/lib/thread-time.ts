@@ -6,7 +6,7 @@ import { childrenDir } from './directories.js'
 import { cpuMs } from './time.js'
 
 /** The main thread's CPU time (`cpuMs`) at a `performance.now()` timestamp (`at`), both in ms. */
-export interface Reading {
+export interface CpuTimeSample {
   readonly at: number
   readonly cpuMs: number
 }
@@ -33,7 +33,7 @@ export function mainThreadClock(): () => number {
  * Reads the elapsed time and the CPU time together, retrying if there was a delay between them. Such a delay would be
  * added to one event loop iteration and subtracted from the next.
  */
-export function readBothClocks(threadMs: () => number): Reading {
+export function readBothClocks(threadMs: () => number): CpuTimeSample {
   for (;;) {
     const reading = { at: performance.now(), cpuMs: threadMs() }
     if (performance.now() < reading.at + 1) return reading
@@ -41,7 +41,7 @@ export function readBothClocks(threadMs: () => number): Reading {
 }
 
 /** Interpolates the CPU time at `at` from the readings on either side. Returns NaN if it is outside their range. */
-export function cpuMsAt(readings: readonly Reading[], at: number): number {
+export function cpuMsAt(readings: readonly CpuTimeSample[], at: number): number {
   const next = readings.findIndex((reading) => reading.at >= at)
   const [before, after] = [readings[next - 1], readings[next]]
   if (before === undefined || after === undefined) return NaN

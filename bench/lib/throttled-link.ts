@@ -23,7 +23,7 @@ export interface ThrottledLink {
   remove(): void
 }
 
-const addBridge = 'ip link add bridge0 up type bridge'
+const addBridgeCommand = 'ip link add bridge0 up type bridge'
 /**
  * Builds the command that throttles a bridge port. Queueing at the sender's own interface would slow its sockets
  * directly, which a router's queue can't do.
@@ -36,7 +36,7 @@ const shell = (commands: string): void => void execFileSync('sh', ['-ec', comman
 /** Returns the reason why this process can't create the link, or undefined if it can. */
 export function linkUnavailableReason(): string | undefined {
   if (process.getuid?.() !== 0) return 'its link needs root'
-  const trial = `${addBridge}
+  const trial = `${addBridgeCommand}
     ip link add port0 type veth peer name eth0
     ${rateLimitCommand('port0', 1e6)}
     nsenter -t $$ -n true`
@@ -56,7 +56,7 @@ export async function startNetwork(): Promise<void> {
  * {@link startNetwork} first.
  */
 export function connect(pids: readonly [number, number], bitsPerSecond: number): ThrottledLink {
-  shell(addBridge)
+  shell(addBridgeCommand)
   for (const [i, pid] of pids.entries()) {
     const port = `port${pid}`
     // Without `gso_max_segs`, up to 64 kB would pass through the queue as one packet. CUBIC is set explicitly because

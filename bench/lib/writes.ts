@@ -1,14 +1,14 @@
 import { keyName, payload } from './payload.js'
 
 /** A range of numbered writes. Write `n` stores `payload(n)` under key `n % keys`. */
-export interface Writes {
+export interface WriteRange {
   readonly first: number
   readonly count: number
   readonly keys: number
 }
 
 /** Throws unless the map holds exactly the result of all writes from 0 to the end of this range. */
-export function verify(map: Pick<Map<string, unknown>, 'size' | 'get'>, { first, count, keys }: Writes): void {
+export function verify(map: Pick<Map<string, unknown>, 'size' | 'get'>, { first, count, keys }: WriteRange): void {
   const end = first + count
   const size = Math.min(keys, end)
   if (map.size !== size) throw new Error(`expected ${size} keys, got ${map.size}`)

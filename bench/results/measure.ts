@@ -1,6 +1,6 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import type { Figure } from '../lib/figure.js'
+import type { MetricResult } from '../lib/metric-result.js'
 import { benchDir } from '../lib/directories.js'
 import { getAvailability } from '../lib/alternatives.js'
 import { describeMachine, withLoad } from './machine.js'
@@ -29,12 +29,12 @@ export function groupRows(rows: readonly Row[]): RowGroup[] {
  */
 export async function measureGroup(group: RowGroup, commit: string, flags: readonly string[]): Promise<Results> {
   const [{ script, part }] = group
-  const obstacle = group[0].skipReason?.()
+  const skipReason = group[0].skipReason?.()
   const installed = new Set(group.map(({ rival }) => rival).filter((rival) => 'versions' in getAvailability(rival)))
-  const sides = ['ours', ...installed].flatMap((side) => ['--only', side])
+  const onlyFlags = ['ours', ...installed].flatMap((side) => ['--only', side])
   const startedAt = new Date()
   const [figures, load] = await withLoad(async () =>
-    installed.size === 0 || obstacle !== undefined ? [] : runScript(script, [part, ...sides, ...flags]),
+    installed.size === 0 || skipReason !== undefined ? [] : runScript(script, [part, ...onlyFlags, ...flags]),
   )
   const origin = {
     date: startedAt.toISOString(),
@@ -44,7 +44,7 @@ export async function measureGroup(group: RowGroup, commit: string, flags: reado
     load,
   }
   const resultOf = (row: Row): Result => {
-    if (obstacle !== undefined) return { ...origin, versions: '', failure: obstacle, isLeftOut: true }
+    if (skipReason !== undefined) return { ...origin, versions: '', failure: skipReason, isLeftOut: true }
     const availability = getAvailability(row.rival)
     if ('missing' in availability) return { ...origin, versions: '', failure: availability.missing }
     return { ...origin, ...availability, ...extractOutcome(row, figures) }
@@ -53,7 +53,7 @@ export async function measureGroup(group: RowGroup, commit: string, flags: reado
 }
 
 /** Extracts a row's figure from its script's output, or returns the reason why there is none. */
-export function extractOutcome(row: Row, output: readonly Figure[] | string): Pick<Result, 'figure' | 'failure'> {
+export function extractOutcome(row: Row, output: readonly MetricResult[] | string): Pick<Result, 'figure' | 'failure'> {
   if (typeof output === 'string') return { failure: output }
   const figure = output.find(({ id }) => id === (row.figureId ?? row.part))
   if (figure?.ours === undefined) return { failure: 'the script has no such figure' }
@@ -67,7 +67,7 @@ export function extractOutcome(row: Row, output: readonly Figure[] | string): Pi
  * Runs a script, and resolves with its figures or with the reason why it failed. The script is terminated if this
  * process exits.
  */
-async function runScript(script: string, argv: readonly string[]): Promise<Figure[] | string> {
+async function runScript(script: string, argv: readonly string[]): Promise<MetricResult[] | string> {
   const child = spawn(process.execPath, ['--import', 'tsx', `bench/${script}.ts`, '--json', ...argv], {
     cwd: join(benchDir, '..'),
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -84,7 +84,7 @@ async function runScript(script: string, argv: readonly string[]): Promise<Figur
   if (code !== 0) return `bench/${script}.ts ended with ${code ?? child.signalCode}`
   // Filter the output, because the alternatives' packages can also print to stdout.
   const lines = output.split('\n').filter((line) => line.startsWith('{"bench":'))
-  return lines.map((line) => JSON.parse(line) as Figure)
+  return lines.map((line) => JSON.parse(line) as MetricResult)
 }
 
 /** Returns the current commit hash, with a suffix if lib/ has uncommitted changes. */

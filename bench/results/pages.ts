@@ -1,5 +1,5 @@
 /** Generates bench/RESULTS.md and the figures in README.md from the same results. */
-import { compareWithAlternatives, maxTieRatio } from '../lib/figure.js'
+import { compareWithAlternatives, maxTieRatio } from '../lib/metric-result.js'
 import { alternatives, type Alternative } from '../lib/alternatives.js'
 import type { SampleStats } from '../lib/sample.js'
 import { formatComparison } from '../lib/table.js'
@@ -21,7 +21,7 @@ export function renderResultsPage(results: Results): string {
   const usedAlternatives = groupBy(all, ({ rival }) => rival).map(([, [first]]) => renderAlternative(first))
   const sections = Object.entries(topics).flatMap(([topic, heading]) => {
     const some = all.filter((row) => row.topic === topic)
-    return some.length === 0 ? [] : `## ${heading}\n\n${renderFigures(some, true)}\n\n${renderNotes(some)}`
+    return some.length === 0 ? [] : `## ${heading}\n\n${renderResultTable(some, true)}\n\n${renderNotes(some)}`
   })
   return `<a id="results"></a>
 
@@ -65,11 +65,11 @@ ${usedAlternatives.join('\n')}
 }
 
 /** Replaces the text between the two markers in README.md. */
-export function updateReadmeFigures(readme: string, results: Results): string {
+export function updateReadmeResults(readme: string, results: Results): string {
   const [from, to] = [readme.indexOf(startMarker), readme.indexOf(endMarker)]
   if (from < 0 || to < from) throw new Error(`README.md must have the marks ${startMarker} and ${endMarker}`)
   const shown = measuredRows(results).filter(({ isInReadme }) => isInReadme)
-  const text = `${renderFigures(shown, false)}\n${renderRemarks(shown)}`
+  const text = `${renderResultTable(shown, false)}\n${renderRemarks(shown)}`
   return `${readme.slice(0, from + startMarker.length)}\n${text}${readme.slice(to)}`
 }
 
@@ -80,7 +80,7 @@ function measuredRows(results: Results): MeasuredRow[] {
   })
 }
 
-function renderFigures(all: readonly MeasuredRow[], withRanges: boolean): string {
+function renderResultTable(all: readonly MeasuredRow[], withRanges: boolean): string {
   const cells = all.map(({ label, rival, figure, failure }) => {
     const [{ title }, theirs] = [alternatives[rival], figure?.rivals?.[rival]]
     if (figure?.ours === undefined || theirs === undefined) return [label, '', title, `not measured: ${failure}`]

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Figure } from '../lib/figure.js'
+import type { MetricResult } from '../lib/metric-result.js'
 import { benchDir } from '../lib/directories.js'
 import type { BackgroundLoad } from './machine.js'
 
@@ -14,7 +14,7 @@ export interface Result {
   load?: BackgroundLoad
   /** The alternative's packages and executables, with their versions. */
   versions: string
-  figure?: Figure
+  figure?: MetricResult
   failure?: string
   /** Set if the row was skipped because this machine can't run it. `failure` then has the reason. */
   isLeftOut?: true

@@ -22,7 +22,7 @@ import { childAnchor, nameModules } from '../api-pages.js'
 import { subpaths } from '../subpaths.js'
 import {
   parseSidebarGroups,
-  home,
+  homePage,
   isApi,
   isImage,
   isLibrary,
@@ -46,7 +46,7 @@ const mermaid = 'assets/mermaid.js'
  * Sanitizes the search query. TypeDoc passes it straight to lunr, which throws on `peer:stop` and matches every page
  * for `--json`. It also matches each word inside other words, so short words such as `is` are removed too.
  */
-const literalSearch = String.raw`<script>{
+const sanitizeSearchScript = String.raw`<script>{
   const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
   const input = document.getElementById('tsd-search-input')
   const words = () => get.call(input).replace(/(?<=^| )(an?|i[ns]?|to|of|do|the) +(?=\S)/gi, '')
@@ -54,12 +54,12 @@ const literalSearch = String.raw`<script>{
   Object.defineProperty(input, 'value', { set, get: literal })
 }</script>`
 const pages = readPages()
-const groups = parseSidebarGroups(pages.get(home)!.markdown)
+const groups = parseSidebarGroups(pages.get(homePage)!.markdown)
 /**
  * TypeDoc has no option to expand a sidebar group, but it restores each group's state from `localStorage`, which may be
  * blocked.
  */
-const expandFirstGroup = `<script>try {
+const expandFirstGroupScript = `<script>try {
   localStorage[${JSON.stringify(`tsd-accordion-${groups[0]![0]}`)}] ??= 'true'
 } catch {}</script>`
 const documents = new Map<string, DocumentReflection>()
@@ -137,7 +137,7 @@ function addDocuments(parent: ProjectReflection): void {
   // TypeDoc only uses index.html for the readme if the project has one, so add a placeholder.
   parent.readme = [{ kind: 'text', text: '' }]
   for (const [path, { title }] of pages) {
-    if (path === home) continue
+    if (path === homePage) continue
     const document = new DocumentReflection(title, parent, [], {})
     parent.addChild(document)
     documents.set(path, document)
@@ -156,7 +156,7 @@ function fillDocuments(): void {
       if (isImage(link.path)) images.add(link.path)
       return `[${link.text}](${posix.relative(posix.dirname(path), siteUrl(link.path, link.anchor))})`
     })
-    if (path === home) project.readme = [{ kind: 'text', text }]
+    if (path === homePage) project.readme = [{ kind: 'text', text }]
     else documents.get(path)!.content = [{ kind: 'text', text }]
   }
 }
@@ -164,7 +164,7 @@ function fillDocuments(): void {
 function siteUrl(path: string, anchor?: string): string {
   if (isImage(path)) return path
   if (isApi(path)) return app.renderer.router!.getFullUrl(resolveApiLink(path, anchor))
-  const page = path === home ? 'index' : path.replace(/\.md$/, '')
+  const page = path === homePage ? 'index' : path.replace(/\.md$/, '')
   return anchor === undefined ? `${page}.html` : `${page}.html#${anchor}`
 }
 
@@ -214,6 +214,7 @@ function addScripts(page: PageEvent): void {
   // Mermaid is 2.5 MB, so only pages with a diagram load it. It can only measure text while the page is visible.
   const diagrams = `<script defer src="${posix.relative(posix.dirname(url), mermaid)}"></script>
 <script>document.body.style.display = ''</script>`
-  const scripts = literalSearch + expandFirstGroup + (contents.includes('<div class="mermaid">') ? diagrams : '')
+  const scripts =
+    sanitizeSearchScript + expandFirstGroupScript + (contents.includes('<div class="mermaid">') ? diagrams : '')
   page.contents = contents.replace('</body>', () => `${scripts}</body>`)
 }

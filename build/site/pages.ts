@@ -15,7 +15,7 @@ export interface Link {
   readonly anchor: string | undefined
 }
 
-export const home = 'README.md'
+export const homePage = 'README.md'
 export const isImage = (path: string): boolean => /\.(png|svg)$/.test(path)
 export const isApi = (path: string): boolean => path.startsWith('docs/api/')
 /** The site omits the library's source files, so links to them become plain text. */
@@ -29,7 +29,7 @@ const languages: Readonly<Record<string, string>> = { '': 'text', service: 'ini'
 /** Returns README.md and all files that it links to, directly or indirectly, keyed by path. */
 export function readPages(): Map<string, Page> {
   const pages = new Map<string, Page>()
-  const paths = new Set([home])
+  const paths = new Set([homePage])
   for (const path of paths) {
     const page = readPage(path)
     pages.set(path, page)
@@ -97,7 +97,7 @@ export function parseSidebarGroups(readme: string): [title: string, links: Link[
   const seen = new Set<string>()
   return rows.map(({ title, cell }) => [
     title,
-    extractLinks(home, cell).filter(({ path }) => !seen.has(path) && seen.add(path)),
+    extractLinks(homePage, cell).filter(({ path }) => !seen.has(path) && seen.add(path)),
   ])
 }
 

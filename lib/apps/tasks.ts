@@ -92,7 +92,7 @@ export class RunningTasks {
     if (!task.options.streams) return this.end(id, value)
     task.cancelIdle?.()
     if (this.#idleMs > 0) task.cancelIdle = this.#clock.after(this.#idleMs, () => this.#endIfIdle(task))
-    task.pendingEmit = (task.pendingEmit ?? Promise.resolve()).then(() => this.#emit(task, value))
+    task.pendingEmit = (task.pendingEmit ?? Promise.resolve()).then(() => this.#emitResponse(task, value))
   }
 
   /** Handles a value from a generator. Generators wait for their caller, so the idle timeout doesn't apply to them. */
@@ -119,7 +119,7 @@ export class RunningTasks {
   }
 
   /** Resolves once no tasks are running, or after `graceMs`. */
-  async done(graceMs: number): Promise<void> {
+  async waitUntilEmpty(graceMs: number): Promise<void> {
     if (this.#tasks.size === 0) return
     await raceTimeout(this.#clock, graceMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)))
   }
@@ -128,7 +128,7 @@ export class RunningTasks {
    * Sends a streamed response. Waits just long enough for an immediate rejection to cancel the task, so that later
    * responses aren't delivered after a missing one.
    */
-  async #emit(task: RunningTask, value: unknown): Promise<void> {
+  async #emitResponse(task: RunningTask, value: unknown): Promise<void> {
     if (task.isCancelled) return
     // The app can't be paused, so the task is cancelled if the caller reads too slowly.
     const pendingEmit = task.options.emit(value).catch((error: unknown) => this.#cancel(task, error))

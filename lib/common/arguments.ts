@@ -25,7 +25,7 @@ export function redactedError(code: ErrorCode, message: string, options?: { caus
 export function describeValue(value: unknown): string {
   switch (typeof value) {
     case 'string':
-      return JSON.stringify(excerpt(value))
+      return JSON.stringify(redactAndTruncate(value))
     case 'object':
       return value === null ? 'null' : Array.isArray(value) ? 'an array' : 'an object'
     case 'function':
@@ -45,7 +45,7 @@ export function describePossibleSecret(value: unknown): string {
 }
 
 /** Truncates a string. It is redacted first, because a truncated secret is no longer recognizable. */
-export function excerpt(text: string, maxLength = 100): string {
+export function redactAndTruncate(text: string, maxLength = 100): string {
   const redacted = redactValue(text.slice(0, maxRedactLength))
   return redacted.length > maxLength ? `${redacted.slice(0, maxLength)}…` : redacted
 }

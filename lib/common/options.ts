@@ -1,4 +1,10 @@
-import { describeValue, describePossibleSecret, excerpt, redactedError, invalidArgument } from './arguments.js'
+import {
+  describeValue,
+  describePossibleSecret,
+  redactAndTruncate,
+  redactedError,
+  invalidArgument,
+} from './arguments.js'
 import type { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
@@ -60,7 +66,7 @@ export class OptionReader<T extends object> {
     const { path, warnsIn } = this.#config
     const name = path === undefined ? 'options' : `option ${path}`
     if (warnsIn === undefined || options === null) {
-      throw this.#error(`${name} must be an object, got ${describePossibleSecret(options)}`)
+      throw this.#optionError(`${name} must be an object, got ${describePossibleSecret(options)}`)
     }
     // A method that is used as a signal listener receives the signal's name as its argument.
     if (typeof options === 'string' && /^SIG[A-Z]/.test(options)) return {} as T
@@ -79,26 +85,26 @@ export class OptionReader<T extends object> {
         if (Object.hasOwn(options, given)) this.#handleUnknown(given, spelling)
       } else if (found[name] === undefined) {
         if (options[given] !== undefined) found[name] = options[given]
-      } else if (options[given] !== undefined && !isSame(found[name], options[given])) {
+      } else if (options[given] !== undefined && !isSameOptionValue(found[name], options[given])) {
         const values = `${describeValue(found[name])} and ${describeValue(options[given])} as ${given}`
-        throw this.#error(`option ${this.#qualifiedName(name)} was specified twice, got ${values}`)
+        throw this.#optionError(`option ${this.#qualifiedName(name)} was specified twice, got ${values}`)
       }
     }
     return found as T
   }
 
   #handleUnknown(given: string, spelling: string): void {
-    const name = this.#qualifiedName(excerpt(given, maxNameLength))
+    const name = this.#qualifiedName(redactAndTruncate(given, maxNameLength))
     const known = closestName(spelling, this.#names)
-    const hint = resembles(spelling, known)
+    const hint = isLikelyMisspelling(spelling, known)
       ? `the nearest known is ${this.#qualifiedName(known)}`
       : `known are ${this.#names.join(', ')}`
     const { warnsIn } = this.#config
-    if (warnsIn === undefined) throw this.#error(`unknown option ${name}: ${hint}`)
+    if (warnsIn === undefined) throw this.#optionError(`unknown option ${name}: ${hint}`)
     warnOnce(`${warnsIn} ${name}`, `${warnsIn} ignores the unknown option ${name}: ${hint}`)
   }
 
-  #error(message: string): TelepathineError {
+  #optionError(message: string): TelepathineError {
     const { source } = this.#config
     return redactedError('ERR_OPTION', source === undefined ? message : `${source}: ${message}`)
   }
@@ -158,7 +164,7 @@ function normalizeUnitSuffix(name: string): string {
   return name.replace(/Ms$/, 'MS')
 }
 
-function isSame(a: unknown, b: unknown): boolean {
+function isSameOptionValue(a: unknown, b: unknown): boolean {
   if (!Array.isArray(a) || !Array.isArray(b)) return a === b
   return a.length === b.length && a.every((item, i) => item === b[i])
 }
@@ -171,7 +177,7 @@ export function closestName(given: string, names: readonly string[]): string {
 }
 
 /** Whether `given` may be a misspelling of `known`. Otherwise a suggestion would mislead. */
-function resembles(given: string, known: string): boolean {
+function isLikelyMisspelling(given: string, known: string): boolean {
   const [a, b] = [given.slice(0, maxNameLength).toLowerCase(), known.toLowerCase()]
   return a.includes(b) || b.includes(a) || editDistance(a, b) * 2 <= Math.max(a.length, b.length)
 }

@@ -8,60 +8,63 @@
 export const minSecretLength = { network: 16, token: 8 } as const
 
 /** Matches a PEM block, even if its body is truncated or has escaped line breaks. */
-const pemBlock =
+const pemBlockPattern =
   /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
 /**
  * Matches a URL after its scheme, up to the next URL. It allows a single slash, which is what resolving a URL as a path
  * leaves.
  */
-const url = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
+const urlPattern = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
 /** Matches the names of secret fields. A plain `key` is excluded, because it usually refers to an entry's key. */
-const secretName = /token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key/
-const assignment = /(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?/
+const secretNamePattern = /token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key/
+const assignmentPattern = /(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?/
 /** Matches assignments such as `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. */
-const secretField = new RegExp(`((?:${secretName.source})${assignment.source})[^\\s…]\\S*`, 'gi')
+const secretFieldPattern = new RegExp(`((?:${secretNamePattern.source})${assignmentPattern.source})[^\\s…]\\S*`, 'gi')
 /** Matches base64 that is long enough to be a key: 256 bits take 43 characters. */
-const base64Run = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
+const base64RunPattern = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
 /** Changes of case that are common in random text and rare in names, even in camel case. */
-const caseChange = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
+const caseChangePattern = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
 /**
  * Matches a hexadecimal key of 128 bits or more, or a hash. The first digits are kept, because they are enough to
  * identify a hash.
  */
-const hexValue = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
+const hexValuePattern = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
 /**
  * Matches the credentials in `user:password@host:port`. Without a port, they can't be distinguished from a key such as
  * `user:<email>`.
  */
-const bareLogin = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
+const bareLoginPattern = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
 /** Matches any text that {@link redact} would change. */
-const mayHaveSecret = /-----|:\/|=|":|[\w+/-]{43}/
+const possibleSecretPattern = /-----|:\/|=|":|[\w+/-]{43}/
 /** Quotes and punctuation that follow a value in a message. */
 const closingCharacters = `"'\\)]},;:`
 
 /** Secrets that have no recognizable shape, and the text to show instead. */
 const registeredSecrets = new Map<string, string>()
-const maxRegistered = 256
+const maxRegisteredSecrets = 256
 
 /** Replaces keys, PEM blocks, URL logins and queries, values such as `token=…`, and registered secrets with `…`. */
 export function redact(text: string): string {
   const known = redactRegistered(text)
   // Use a fast path, because an overloaded peer creates many errors, and few of them could contain a secret.
-  if (!mayHaveSecret.test(known)) return known
+  if (!possibleSecretPattern.test(known)) return known
   return known
-    .replace(pemBlock, '$1…')
-    .replace(url, (_, scheme: string, slashes: string, rest: string) => slashes + redactAfterScheme(scheme, rest))
-    .replace(secretField, (field, name: string) => `${name}…${trailingPunctuation(field)}`)
-    .replace(base64Run, redactKeys)
+    .replace(pemBlockPattern, '$1…')
+    .replace(
+      urlPattern,
+      (_, scheme: string, slashes: string, rest: string) => slashes + redactAfterScheme(scheme, rest),
+    )
+    .replace(secretFieldPattern, (field, name: string) => `${name}…${trailingPunctuation(field)}`)
+    .replace(base64RunPattern, redactKeys)
 }
 
 /** Redacts a single value. Its end is known, so this also covers a hex key, or a password that contains spaces. */
 export function redactValue(value: string): string {
-  if (hexValue.test(value)) return value.replace(hexValue, '$1…$2')
+  if (hexValuePattern.test(value)) return value.replace(hexValuePattern, '$1…$2')
   const [, scheme, rest] = /^([\w+.-]+:\/\/)(.*)$/s.exec(value) ?? []
   return redact(
     scheme === undefined || rest === undefined
-      ? value.replace(bareLogin, '…')
+      ? value.replace(bareLoginPattern, '…')
       : scheme + redactAfterScheme(scheme, rest),
   )
 }
@@ -74,12 +77,13 @@ export function redactLogin(address: string): string {
 
 /** Hides `secret` in all later errors and warnings of this process. */
 export function registerSecret(secret: string, replacement = '…'): void {
-  if (registeredSecrets.size >= maxRegistered) registeredSecrets.delete(registeredSecrets.keys().next().value ?? '')
+  if (registeredSecrets.size >= maxRegisteredSecrets)
+    registeredSecrets.delete(registeredSecrets.keys().next().value ?? '')
   registeredSecrets.set(secret, replacement)
 }
 
 /** Registers the keys in a hostname, which are no longer recognizable once it is converted to lowercase. */
-export function registerKeysIn(host: string): void {
+export function registerSecretsInHost(host: string): void {
   for (const label of host.match(/[\w-]{43,}/g) ?? []) if (isKeyShaped(label)) registerSecret(label.toLowerCase())
 }
 
@@ -154,5 +158,5 @@ function redactKeys(run: string): string {
  */
 function isKeyShaped(text: string): boolean {
   // A longer name may contain a short random part, as temporary directories do.
-  return text.length >= 43 && (text.match(caseChange)?.length ?? 0) >= (text.length > 44 ? 4 : 2)
+  return text.length >= 43 && (text.match(caseChangePattern)?.length ?? 0) >= (text.length > 44 ? 4 : 2)
 }

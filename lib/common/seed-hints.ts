@@ -18,14 +18,14 @@ export interface SeedHint {
  */
 export type SeedResult = 'addresses' | 'empty' | 'unlisted' | 'shared' | 'failed'
 
-const listeners = new Set<(hint: SeedHint) => void>()
+const seedHintListeners = new Set<(hint: SeedHint) => void>()
 
 export function publishSeedHint(hint: SeedHint): void {
-  for (const listener of listeners) listener(hint)
+  for (const listener of seedHintListeners) listener(hint)
 }
 
 /** Returns a function that removes the listener. */
 export function onSeedHint(listener: (hint: SeedHint) => void): () => void {
-  listeners.add(listener)
-  return () => void listeners.delete(listener)
+  seedHintListeners.add(listener)
+  return () => void seedHintListeners.delete(listener)
 }

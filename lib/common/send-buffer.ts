@@ -2,7 +2,7 @@ import { type BorrowedBytes, asTransientBytes } from './pure/borrowed.js'
 import { awaited, type Clock } from './time/clock.js'
 
 /** A placeholder for removed messages, so that their memory is freed before the array is compacted. */
-const removed = new Uint8Array(0)
+const removedPlaceholder = new Uint8Array(0)
 
 /** Options of a {@link SendBuffer}. */
 export interface SendBufferOptions {
@@ -31,22 +31,22 @@ export class SendBuffer {
   readonly #messages: Uint8Array[] = []
   readonly #waiters = new Set<FlushWaiter>()
   /** The sequence number of the message at index 0. */
-  #base: number
+  #baseSequence: number
   /** Index of the oldest message. */
-  #head = 0
+  #oldestIndex = 0
   /** The index of the first unsent message. */
-  #next = 0
+  #firstUnsentIndex = 0
   #bytes = 0
   #sentBytes = 0
 
   constructor({ maxBytes, overheadBytes = 0, first = 1 }: SendBufferOptions) {
     this.#maxBytes = maxBytes
     this.#overheadBytes = overheadBytes
-    this.#base = first
+    this.#baseSequence = first
   }
 
   get size(): number {
-    return this.#messages.length - this.#head
+    return this.#messages.length - this.#oldestIndex
   }
 
   get bytes(): number {
@@ -58,22 +58,22 @@ export class SendBuffer {
   }
 
   get hasUnsent(): boolean {
-    return this.#next < this.#messages.length
+    return this.#firstUnsentIndex < this.#messages.length
   }
 
   /** The sequence number of the oldest message. */
   get first(): number {
-    return this.#base + this.#head
+    return this.#baseSequence + this.#oldestIndex
   }
 
   /** The sequence number of the first message that {@link SendBuffer.nextBatch} will return. */
   get firstUnsent(): number {
-    return this.#base + this.#next
+    return this.#baseSequence + this.#firstUnsentIndex
   }
 
   /** The sequence number of the next message to be added. */
   get end(): number {
-    return this.#base + this.#messages.length
+    return this.#baseSequence + this.#messages.length
   }
 
   /** Adds a copy of a message. Returns false, and adds nothing, if it does not fit. */
@@ -101,26 +101,26 @@ export class SendBuffer {
    * @param windowBytes the maximum number of sent but unacknowledged bytes
    */
   nextBatch(batchBytes: number, windowBytes = Infinity): readonly Uint8Array[] {
-    const from = this.#next
+    const from = this.#firstUnsentIndex
     const batchEnd = this.#sentBytes + batchBytes
-    for (; this.hasUnsent; this.#next++) {
-      const sentBytes = this.#sentBytes + this.#costOf(this.#messages[this.#next]!)
-      if (sentBytes > batchEnd && this.#next > from) break
-      if (sentBytes > windowBytes && this.#next > this.#head) break
+    for (; this.hasUnsent; this.#firstUnsentIndex++) {
+      const sentBytes = this.#sentBytes + this.#costOf(this.#messages[this.#firstUnsentIndex]!)
+      if (sentBytes > batchEnd && this.#firstUnsentIndex > from) break
+      if (sentBytes > windowBytes && this.#firstUnsentIndex > this.#oldestIndex) break
       this.#sentBytes = sentBytes
     }
-    return this.#messages.slice(from, this.#next)
+    return this.#messages.slice(from, this.#firstUnsentIndex)
   }
 
   /** Marks all messages as unsent. */
   rewind(): void {
-    this.#next = this.#head
+    this.#firstUnsentIndex = this.#oldestIndex
     this.#sentBytes = 0
   }
 
   /** Removes the `count` oldest messages, but never any that are unsent. */
   acknowledge(count: number): void {
-    this.#remove(Math.min(count, this.#next - this.#head))
+    this.#remove(Math.min(count, this.#firstUnsentIndex - this.#oldestIndex))
   }
 
   /**
@@ -133,12 +133,12 @@ export class SendBuffer {
 
   /** Removes and returns the sent messages. */
   takeSent(): readonly Uint8Array[] {
-    return this.#take(this.#next)
+    return this.#takeUntil(this.#firstUnsentIndex)
   }
 
   /** Removes and returns all messages. */
   takeAll(): readonly Uint8Array[] {
-    return this.#take(this.#messages.length)
+    return this.#takeUntil(this.#messages.length)
   }
 
   /**
@@ -176,25 +176,25 @@ export class SendBuffer {
     this.#bytes += this.#costOf(message)
   }
 
-  #take(end: number): readonly Uint8Array[] {
-    const taken = this.#messages.slice(this.#head, end)
+  #takeUntil(end: number): readonly Uint8Array[] {
+    const taken = this.#messages.slice(this.#oldestIndex, end)
     this.#remove(taken.length)
     return taken
   }
 
   #remove(count: number): void {
-    for (const end = this.#head + count; this.#head < end; this.#head++) {
-      const bytes = this.#costOf(this.#messages[this.#head]!)
-      this.#messages[this.#head] = removed
+    for (const end = this.#oldestIndex + count; this.#oldestIndex < end; this.#oldestIndex++) {
+      const bytes = this.#costOf(this.#messages[this.#oldestIndex]!)
+      this.#messages[this.#oldestIndex] = removedPlaceholder
       this.#bytes -= bytes
-      if (this.#head < this.#next) this.#sentBytes -= bytes
+      if (this.#oldestIndex < this.#firstUnsentIndex) this.#sentBytes -= bytes
     }
-    this.#next = Math.max(this.#next, this.#head)
+    this.#firstUnsentIndex = Math.max(this.#firstUnsentIndex, this.#oldestIndex)
     for (const waiter of this.#waiters) if (this.first >= waiter.before) waiter.end()
-    if (this.#head < this.size) return
-    this.#messages.splice(0, this.#head)
-    this.#base += this.#head
-    this.#next -= this.#head
-    this.#head = 0
+    if (this.#oldestIndex < this.size) return
+    this.#messages.splice(0, this.#oldestIndex)
+    this.#baseSequence += this.#oldestIndex
+    this.#firstUnsentIndex -= this.#oldestIndex
+    this.#oldestIndex = 0
   }
 }

@@ -37,7 +37,7 @@ export interface Report {
    * If set, the report is a loss. A warning is logged once, whereas losses are logged until the counts add up to
    * everything lost.
    */
-  readonly reportLostMessages?: LossKind | undefined
+  readonly lossKind?: LossKind | undefined
   /** The number of things lost. Default: 1. */
   readonly count?: number | undefined
   /** An error message. It may be sensitive, so it never leaves this process. */
@@ -53,7 +53,7 @@ export interface Report {
 /** Receives reports on behalf of one peer. */
 export interface ReportSink {
   /** Called for each report. */
-  count(report: Report): void
+  recordReport(report: Report): void
   /** Called at a limited rate. The report's count includes all reports for that subject since it was last logged. */
   log(report: Report): void
 }
@@ -66,7 +66,7 @@ export const throttleWindowMs = 10_000
  */
 const maxSubjects = 100
 /** Maximum number of warnings remembered for deduplication. Beyond it, warnings can repeat. */
-const maxWarned = 1_000
+const maxRememberedWarnings = 1_000
 
 /** Subjects of the warnings that this process has printed. */
 const printedSubjects = new Set<string>()
@@ -76,10 +76,10 @@ export class Reporter {
   readonly #clock: Clock
   readonly #sink: ReportSink
   /** The subjects logged in the current throttle window, each with the aggregate of its reports since then. */
-  readonly #throttled = new Map<string, Report | undefined>()
-  readonly #warned = new Set<string>()
+  readonly #throttledReports = new Map<string, Report | undefined>()
+  readonly #loggedWarnings = new Set<string>()
   #windowEndsAt = -Infinity
-  #cancel: (() => void) | undefined
+  #cancelTimer: (() => void) | undefined
   #isStopped = false
 
   constructor(clock: Clock, sink: ReportSink) {
@@ -89,23 +89,23 @@ export class Reporter {
 
   /** Reports a loss or a warning. Never throws. */
   report(report: Report): void {
-    const { code, subject, reportLostMessages, count = 1, isHandled = false } = report
+    const { code, subject, lossKind, count = 1, isHandled = false } = report
     if (count === 0) return
-    this.#sink.count(report)
-    if (reportLostMessages === undefined && !addIfNew(this.#warned, subject)) return
+    this.#sink.recordReport(report)
+    if (lossKind === undefined && !addIfNew(this.#loggedWarnings, subject)) return
     const now = this.#clock.now()
     if (now >= this.#windowEndsAt) this.#startWindow()
-    const group = `${reportLostMessages} ${code} ${isHandled}`
+    const group = `${lossKind} ${code} ${isHandled}`
     const own = `${group} ${subject}`
-    const key = this.#throttled.size < maxSubjects || this.#throttled.has(own) ? own : group
-    if (!this.#throttled.has(key)) {
-      this.#throttled.set(key, undefined)
-      return this.#write(report)
+    const key = this.#throttledReports.size < maxSubjects || this.#throttledReports.has(own) ? own : group
+    if (!this.#throttledReports.has(key)) {
+      this.#throttledReports.set(key, undefined)
+      return this.#emitReport(report)
     }
-    this.#throttled.set(key, { ...report, count: count + (this.#throttled.get(key)?.count ?? 0) })
+    this.#throttledReports.set(key, { ...report, count: count + (this.#throttledReports.get(key)?.count ?? 0) })
     // A stopped peer logs the aggregate in the next event loop iteration, because its process may exit before a timer
     // fires.
-    this.#cancel ??= this.#isStopped
+    this.#cancelTimer ??= this.#isStopped
       ? this.#clock.soon(() => this.#startWindow())
       : this.#clock.after(this.#windowEndsAt - now, () => this.#startWindow())
   }
@@ -124,31 +124,28 @@ export class Reporter {
   /** Logs the aggregated reports immediately, and lets the next report for each subject through without a delay. */
   flush(): void {
     this.#startWindow()
-    this.#throttled.clear()
+    this.#throttledReports.clear()
   }
 
   /** Discards the aggregated reports, and allows every warning to be logged again. */
   reset(): void {
-    this.#throttled.clear()
-    this.#warned.clear()
+    this.#throttledReports.clear()
+    this.#loggedWarnings.clear()
   }
 
   #startWindow(): void {
-    this.#cancel?.()
-    this.#cancel = undefined
+    this.#cancelTimer?.()
+    this.#cancelTimer = undefined
     this.#windowEndsAt = this.#clock.now() + throttleWindowMs
-    const sums = [...this.#throttled].filter((entry): entry is [string, Report] => entry[1] !== undefined)
-    this.#throttled.clear()
-    for (const [key] of sums) this.#throttled.set(key, undefined)
-    for (const [, sum] of sums) this.#write(sum)
+    const sums = [...this.#throttledReports].filter((entry): entry is [string, Report] => entry[1] !== undefined)
+    this.#throttledReports.clear()
+    for (const [key] of sums) this.#throttledReports.set(key, undefined)
+    for (const [, sum] of sums) this.#emitReport(sum)
   }
 
-  #write(report: Report): void {
+  #emitReport(report: Report): void {
     this.#sink.log(report)
-    if (
-      report.isHandled !== true &&
-      (report.reportLostMessages !== undefined || addIfNew(printedSubjects, report.subject))
-    )
+    if (report.isHandled !== true && (report.lossKind !== undefined || addIfNew(printedSubjects, report.subject)))
       printWarning(report)
   }
 }
@@ -159,9 +156,9 @@ const peerSinks = new Set<ReportSink>()
 const earlyReports = new Map<Report, number>()
 const maxEarlyReports = 20
 
-const allPeers: ReportSink = {
-  count(report) {
-    for (const peer of peerSinks) peer.count(report)
+const allPeersSink: ReportSink = {
+  recordReport(report) {
+    for (const peer of peerSinks) peer.recordReport(report)
   },
   log(report) {
     for (const peer of peerSinks) peer.log(report)
@@ -171,7 +168,7 @@ const allPeers: ReportSink = {
   },
 }
 
-const processReporter = new Reporter(systemClock, allPeers)
+const processReporter = new Reporter(systemClock, allPeersSink)
 
 /**
  * Reports to all running peers in the process. For a report about one peer, use its `port.reporter` instead. Never
@@ -186,7 +183,7 @@ export function subscribeToProcessReports(sink: ReportSink): () => void {
   const missed = [...earlyReports].filter(([, at]) => systemClock.now() - at < throttleWindowMs)
   earlyReports.clear()
   for (const [each] of missed) {
-    sink.count(each)
+    sink.recordReport(each)
     sink.log(each)
   }
   peerSinks.add(sink)
@@ -228,8 +225,8 @@ export function formatReport({ cause, detail, remedy }: Pick<Report, 'cause' | '
 }
 
 /** Formats the code and loss count that end a log line, so that people and tools can add up the losses. */
-export function formatReportSuffix({ code, reportLostMessages, count = 1 }: Report): string {
-  return reportLostMessages === undefined ? `(${code})` : `(${code}, lost ${reportLostMessages}: ${count})`
+export function formatReportSuffix({ code, lossKind, count = 1 }: Report): string {
+  return lossKind === undefined ? `(${code})` : `(${code}, lost ${lossKind}: ${count})`
 }
 
 /**
@@ -237,15 +234,12 @@ export function formatReportSuffix({ code, reportLostMessages, count = 1 }: Repo
  * input.
  */
 export function printWarning(report: Report): void {
-  const { code, reportLostMessages, error } = report
+  const { code, lossKind, error } = report
   if (error === undefined) {
     const text = escapeControlsInLines(
       formatReport({ ...report, detail: report.detail && escapeControls(report.detail) }),
     )
-    return process.emitWarning(
-      text,
-      reportLostMessages === undefined ? { code } : { code, detail: formatReportSuffix(report) },
-    )
+    return process.emitWarning(text, lossKind === undefined ? { code } : { code, detail: formatReportSuffix(report) })
   }
   const own = errorCodeOf(error)
   const detail = `${escapeControlsInLines(redact(stackFrames(error)))}\n(there is no listener for the error event)`
@@ -263,7 +257,7 @@ function stackFrames({ stack = '' }: Error): string {
 
 function addIfNew(seen: Set<string>, subject: string): boolean {
   if (seen.has(subject)) return false
-  if (seen.size >= maxWarned) seen.clear()
+  if (seen.size >= maxRememberedWarnings) seen.clear()
   seen.add(subject)
   return true
 }

@@ -8,10 +8,10 @@ import type { Feed } from './data/feed.js'
 import { TokenControl } from './components/form.js'
 import { formatAge, escapeInvisible } from './data/format.js'
 import { QueuesView } from './pages/queues.js'
-import { SharedContext, useFeed, useHash, useNow, useShared } from './data/hooks.js'
+import { SharedContext, useFeed, useHash, useNow, useSharedState } from './data/hooks.js'
 import { StateView, type StateQuery } from './pages/state.js'
 import { Text } from './components/text.js'
-import { currentTheme, nextTheme } from './theme.js'
+import { currentTheme, switchToNextTheme } from './theme.js'
 import { WorkView } from './pages/work.js'
 
 const views = ['cluster', 'state', 'events', 'work', 'queues'] as const
@@ -115,7 +115,7 @@ function Header({ view }: { readonly view: string }) {
         <button
           type="button"
           class="theme"
-          onClick={() => setTheme(nextTheme())}
+          onClick={() => setTheme(switchToNextTheme())}
           aria-label={`Theme: ${theme}`}
           title="Switch theme (t)"
         >
@@ -128,7 +128,7 @@ function Header({ view }: { readonly view: string }) {
 
 /** Warns that the connection is lost, and shows how old the data is. */
 function ConnectionAlert() {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const { status } = useFeed('status')
   useNow()
   if (status !== 'lost') return null

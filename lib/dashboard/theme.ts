@@ -17,7 +17,7 @@ export function restoreTheme(): void {
 }
 
 /** Switches to the next theme and returns it. */
-export function nextTheme(): Theme {
+export function switchToNextTheme(): Theme {
   const next = themes[(themes.indexOf(currentTheme()) + 1) % themes.length] ?? 'auto'
   selectedTheme = next
   try {

@@ -19,7 +19,7 @@ export interface ResolvedDefinition {
   readonly methods: ReadonlyMap<string, EntityFunction>
 }
 
-const reader = new OptionReader<EntityDefinition<unknown, object>>([
+const definitionReader = new OptionReader<EntityDefinition<unknown, object>>([
   'state',
   'version',
   'migrate',
@@ -49,7 +49,7 @@ export function defineEntity<State = undefined, Methods = object, Event = unknow
   if (typeof name !== 'string' || !/^[\w.:-]{1,100}$/.test(name)) {
     throw invalidArgument('name', name, '1 to 100 letters, digits, -, _, . or :', 'ERR_KEY')
   }
-  const { state, version = 1, migrate, idleMS = 60_000, open, close, methods } = reader.read(definition)
+  const { state, version = 1, migrate, idleMS = 60_000, open, close, methods } = definitionReader.read(definition)
   for (const [what, value] of Object.entries({ state, migrate, open, close })) {
     if (value !== undefined) checkFunction(what, value)
   }

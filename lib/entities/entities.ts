@@ -18,11 +18,11 @@ import { callOwner, listKeys } from './client/stored-states.js'
 import { type ResolvedDefinition, getDefinition } from './definition.js'
 import { EntityHost, type HostSetup } from './host/host.js'
 import {
-  callLimits,
+  parseEntityCallOptions,
   checkKey,
-  entitiesSettings,
-  keysSettings,
-  listenSettings,
+  parseEntitiesOptions,
+  parseKeysOptions,
+  parseListenOptions,
   warnAboutIgnoredOptions,
 } from './options.js'
 import { Placement } from './placement.js'
@@ -52,7 +52,7 @@ const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, 
  * ```
  */
 export class Entities<Methods = EntityMethods, Event = unknown> {
-  readonly #work: DispatcherInternals
+  readonly #dispatcher: DispatcherInternals
   readonly #definition: ResolvedDefinition
   readonly #client: EntityClientDeps
   readonly #shutdownSteps: DependentLayer = {
@@ -72,7 +72,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   /** Undefined while the peer isn't running, or if it doesn't host this type. */
   #host: EntityHost | undefined
   #isHosting: boolean
-  #withdrawn: Promise<void> | undefined
+  #withdrawal: Promise<void> | undefined
 
   /**
    * Creates a client for an entity type, and makes this peer a host for it unless the `host` option is `false`.
@@ -83,7 +83,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   constructor(work: Dispatcher<Schema>, type: EntityType<Methods, Event>, options: EntitiesOptions = {}) {
     const parts = getDispatcherInternals(work)
     const definition = getDefinition(type)
-    const settings = entitiesSettings(options)
+    const settings = parseEntitiesOptions(options)
     const { router, lifecycle } = parts
     const { port } = router
     const { name } = definition
@@ -107,13 +107,13 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const routes = new ShardRouter(port, caller, name, placement)
     const ids = port.getOrCreate(IdGenerator, () => new IdGenerator(port))
     const calls = new EntityCaller({ work: parts, caller, routes, placement, type: name, newId: () => ids.next() })
-    this.#work = parts
+    this.#dispatcher = parts
     this.#definition = definition
     this.#client = { clock: port.clock, caller, calls, routes, placement, listeners: new Set() }
     this.#isHosting = settings.isHost
     this.#shutdown = new LayerShutdown(port, {
       ...this.#shutdownSteps,
-      isAwaitedByLowerLayer: () => lifecycle.isBeforeDependents,
+      isAwaitedByLowerLayer: () => lifecycle.isStoppingOwnWork,
       finishAndClose: () => this.#withdraw(this.#shutdown.graceMs).then(() => this.#end()),
     })
     lifecycle.dependents.add(this.#shutdownSteps)
@@ -151,7 +151,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    */
   get(key: string, options?: EntityCallOptions): EntityStub<Methods> {
     checkKey(key)
-    const limits = callLimits(options)
+    const limits = parseEntityCallOptions(options)
     const { calls } = this.#client
     const stub: Record<string, unknown> = {}
     for (const method of this.#definition.methods.keys()) {
@@ -169,7 +169,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    */
   listen(key: string, options: ListenOptions = {}): EntityEvents<Event> {
     checkKey(key)
-    const settings = listenSettings(options)
+    const settings = parseListenOptions(options)
     this.#client.calls.checkRunning()
     return new EntityListener(this.#client, key, settings)
   }
@@ -182,7 +182,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    *   `ERR_STOPPED`.
    */
   async keys(options: EntityKeysOptions = {}): Promise<EntityKeys> {
-    const { after, limit } = keysSettings(options)
+    const { after, limit } = parseKeysOptions(options)
     return listKeys(this.#client, after, limit)
   }
 
@@ -193,7 +193,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async read(key: string, options?: EntityCallOptions): Promise<StoredEntity | undefined> {
-    return (await callOwner(this.#client, checkKey(key), AdminMethod.read, callLimits(options))) as
+    return (await callOwner(this.#client, checkKey(key), AdminMethod.read, parseEntityCallOptions(options))) as
       | StoredEntity
       | undefined
   }
@@ -206,7 +206,12 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async delete(key: string, options?: EntityCallOptions): Promise<boolean> {
-    return (await callOwner(this.#client, checkKey(key), AdminMethod.delete, callLimits(options))) as boolean
+    return (await callOwner(
+      this.#client,
+      checkKey(key),
+      AdminMethod.delete,
+      parseEntityCallOptions(options),
+    )) as boolean
   }
 
   /** Statistics for this entity type on this peer. */
@@ -229,7 +234,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   #start(setup: HostSetup): void {
-    this.#client.routes.isLeaving = this.#withdrawn !== undefined
+    this.#client.routes.isShuttingDown = this.#withdrawal !== undefined
     if (this.#isHosting) this.#host = outsideHandler(() => new EntityHost(setup))
   }
 
@@ -238,20 +243,20 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   #handOff(limitMs: number): Promise<void> | undefined {
-    this.#client.routes.isLeaving = true
+    this.#client.routes.isShuttingDown = true
     return this.#host?.stopWithin(limitMs)
   }
 
   #withdraw(grace: number): Promise<void> {
-    const { router } = this.#work
-    this.#client.routes.isLeaving = true
+    const { router } = this.#dispatcher
+    this.#client.routes.isShuttingDown = true
     const withdraw = async (): Promise<void> => {
       if (!this.#isHosting) return
       this.#isHosting = false
       if (this.#host !== undefined) await awaited(router.port.clock, this.#host.stop(grace))
       router.entities.delete(this.#definition.name)
     }
-    return (this.#withdrawn ??= withdraw())
+    return (this.#withdrawal ??= withdraw())
   }
 
   #end(): void {
@@ -259,8 +264,8 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     caller.state = 'stopped'
     this.#unobserve()
     this.#unregister()
-    this.#work.lifecycle.dependents.delete(this.#shutdownSteps)
-    if (this.#isHosting) this.#work.router.entities.delete(this.#definition.name)
+    this.#dispatcher.lifecycle.dependents.delete(this.#shutdownSteps)
+    if (this.#isHosting) this.#dispatcher.router.entities.delete(this.#definition.name)
     this.#isHosting = false
     this.#host?.halt()
     this.#host = undefined
@@ -271,7 +276,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const { caller, routes, listeners } = this.#client
     for (const end of listeners) end()
     routes.stop(why)
-    this.#work.router.client.stop(caller.limit, why)
+    this.#dispatcher.router.client.stop(caller.limit, why)
   }
 }
 

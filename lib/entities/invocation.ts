@@ -42,7 +42,7 @@ export class Invocation implements HandlerContext, CallTimes {
   /** Called once the stored state has been read for this invocation. */
   onLoad: (() => void) | undefined
   /** The invocation's copy of the state, which is created on first access. */
-  copy: { value: unknown } | undefined
+  stateCopy: { value: unknown } | undefined
   /** The copy given to code that ran during the invocation, but outside its async context. */
   outOfContextState: OutOfContextState | undefined
   /** The encoded initial state, which is set once the invocation has deleted the stored state. */
@@ -51,26 +51,26 @@ export class Invocation implements HandlerContext, CallTimes {
   isKept: boolean | undefined
   events: Uint8Array[] | undefined
   eventBytes = 0
-  readonly #served: Call | undefined
+  readonly #incomingCall: Call | undefined
   #controller: AbortController | undefined
-  #reason: unknown
+  #abortReason: unknown
 
   /** @param served the incoming call, or undefined if no caller is waiting for this invocation */
   constructor(action: Invocation['action'], chain: readonly string[] = emptyArray, served?: Call) {
     this.action = action
     this.chain = chain
-    this.#served = served
+    this.#incomingCall = served
   }
 
   get isCall(): boolean {
-    return this.#served !== undefined
+    return this.#incomingCall !== undefined
   }
 
   get call(): EntityCall | undefined {
-    if (this.#served === undefined) return undefined
+    if (this.#incomingCall === undefined) return undefined
     this.#controller ??= new AbortController()
-    if (this.isAborted) this.#controller.abort(this.#reason)
-    return { from: this.#served.from, deadline: this.#served.deadline, signal: this.#controller.signal }
+    if (this.isAborted) this.#controller.abort(this.#abortReason)
+    return { from: this.#incomingCall.from, deadline: this.#incomingCall.deadline, signal: this.#controller.signal }
   }
 
   /**
@@ -78,7 +78,7 @@ export class Invocation implements HandlerContext, CallTimes {
    * instead, because nothing was stored.
    */
   endTrace(error: unknown): void {
-    this.trace?.ended(this.isAborted ? this.#reason : error)
+    this.trace?.recordEnd(this.isAborted ? this.#abortReason : error)
     this.trace = this.startTrace = undefined
   }
 
@@ -88,13 +88,13 @@ export class Invocation implements HandlerContext, CallTimes {
    */
   clear(): void {
     this.args = emptyArray
-    this.copy = this.outOfContextState = this.initial = this.events = undefined
+    this.stateCopy = this.outOfContextState = this.initial = this.events = undefined
   }
 
   abort(reason: unknown): void {
     if (this.isAborted || this.isFinished) return
     this.isAborted = true
-    this.#reason = reason
+    this.#abortReason = reason
     outsideRequest(() => this.#controller?.abort(reason))
     for (const call of this.nestedCalls ?? []) call.abort(reason)
     this.onAbort?.()

@@ -7,20 +7,20 @@ export class KeyLimit {
   total = 0
   readonly #limit: number
   /** The amount that each key holds. Keys that hold nothing are removed. */
-  readonly #amounts = new Map<string, number>()
+  readonly #usageByKey = new Map<string, number>()
 
   constructor(limit: number) {
     this.#limit = limit
   }
 
   getUsage(key: string): number {
-    return this.#amounts.get(key) ?? 0
+    return this.#usageByKey.get(key) ?? 0
   }
 
   hasRoom(key: string, amount: number): boolean {
     if (this.total + amount <= this.#limit) return true
     const own = this.getUsage(key)
-    const keys = this.#amounts.size + (own === 0 ? 1 : 0)
+    const keys = this.#usageByKey.size + (own === 0 ? 1 : 0)
     return (own + amount) * keys <= Math.min(this.#limit, 2 * this.#limit - this.total)
   }
 
@@ -28,7 +28,7 @@ export class KeyLimit {
   add(key: string, amount: number): void {
     const own = this.getUsage(key) + amount
     this.total += amount
-    if (own === 0) this.#amounts.delete(key)
-    else this.#amounts.set(key, own)
+    if (own === 0) this.#usageByKey.delete(key)
+    else this.#usageByKey.set(key, own)
   }
 }

@@ -27,10 +27,10 @@ const callOptions = new OptionReader<EntityCallOptions>(['timeout', 'signal', 'd
 const keysOptions = new OptionReader<EntityKeysOptions>(['limit', 'from'])
 const listenOptions = new OptionReader<ListenOptions>(['signal', 'onMissed'])
 
-export type EntitiesSettings = ReturnType<typeof entitiesSettings>
+export type EntitiesSettings = ReturnType<typeof parseEntitiesOptions>
 
-export function entitiesSettings(given: EntitiesOptions) {
-  const options = entitiesOptions.read(given)
+export function parseEntitiesOptions(userOptions: EntitiesOptions) {
+  const options = entitiesOptions.read(userOptions)
   return {
     isHost: checkFlag('host', options.host ?? true),
     leaseMs: checkInteger('leaseMS', options.leaseMS ?? 5_000, 500, 600_000),
@@ -43,8 +43,8 @@ export function entitiesSettings(given: EntitiesOptions) {
 }
 
 /** Warns about options that have no effect, because they apply only to hosts, only with a queue or only without one. */
-export function warnAboutIgnoredOptions(given: EntitiesOptions, hasQueue: boolean): void {
-  const { host, ...options } = entitiesOptions.read(given)
+export function warnAboutIgnoredOptions(userOptions: EntitiesOptions, hasQueue: boolean): void {
+  const { host, ...options } = entitiesOptions.read(userOptions)
   if (host === false) {
     for (const [option, value] of Object.entries(options)) {
       if (value !== undefined) warnIgnoredOption(option, 'with host: false')
@@ -70,9 +70,9 @@ export interface CallLimits {
 
 const defaultLimits: CallLimits = { timeoutMs: defaultCallTimeoutMs, signal: undefined, detached: false }
 
-export function callLimits(given: EntityCallOptions | undefined): CallLimits {
-  if (given === undefined) return defaultLimits
-  const { timeout = defaultCallTimeoutMs, signal, detached = false } = callOptions.read(given)
+export function parseEntityCallOptions(userOptions: EntityCallOptions | undefined): CallLimits {
+  if (userOptions === undefined) return defaultLimits
+  const { timeout = defaultCallTimeoutMs, signal, detached = false } = callOptions.read(userOptions)
   return {
     timeoutMs: checkDuration('timeout', timeout, 'ERR_OPTION') || Infinity,
     signal: checkSignal(signal),
@@ -80,15 +80,15 @@ export function callLimits(given: EntityCallOptions | undefined): CallLimits {
   }
 }
 
-export function listenSettings(given: ListenOptions): ListenOptions {
-  const { signal, onMissed } = listenOptions.read(given)
+export function parseListenOptions(userOptions: ListenOptions): ListenOptions {
+  const { signal, onMissed } = listenOptions.read(userOptions)
   if (onMissed !== undefined && typeof onMissed !== 'function')
     throw invalidArgument('onMissed', onMissed, 'a function')
   return { signal: checkSignal(signal), onMissed }
 }
 
-export function keysSettings(given: EntityKeysOptions): { readonly after: string; readonly limit: number } {
-  const { limit = 100, from } = keysOptions.read(given)
+export function parseKeysOptions(userOptions: EntityKeysOptions): { readonly after: string; readonly limit: number } {
+  const { limit = 100, from } = keysOptions.read(userOptions)
   const after = typeof from === 'string' ? Buffer.from(from, 'base64url').toString() : ''
   const isPage =
     after !== '' && Buffer.byteLength(after) <= maxKeyBytes && Buffer.from(after).toString('base64url') === from

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 
 type Fields = Record<string, unknown>
 
-const mutators = /^(set.*|add|delete|clear|pop|shift|splice|sort|reverse)$/
+const mutatorNamePattern = /^(set.*|add|delete|clear|pop|shift|splice|sort|reverse)$/
 
 /**
  * A copy of the state for code that runs during a method but outside its async context. That code may be a timer, which
@@ -20,7 +20,7 @@ export class OutOfContextState {
    * The properties that exist only in the method's copy. They are added to this copy as non-enumerable properties, so
    * that a `delete` can be detected.
    */
-  readonly #hidden = new Map<object, Set<string>>()
+  readonly #hiddenProperties = new Map<object, Set<string>>()
 
   constructor(value: unknown) {
     this.value = value
@@ -30,7 +30,7 @@ export class OutOfContextState {
   get isWritten(): boolean {
     const isRemoved = ([object, names]: [object, Set<string>]) =>
       [...names].some((name) => !Object.hasOwn(object, name))
-    return this.#isWritten || [...this.#hidden].some(isRemoved)
+    return this.#isWritten || [...this.#hiddenProperties].some(isRemoved)
   }
 
   /**
@@ -49,7 +49,7 @@ export class OutOfContextState {
     const other = (isObject(changed) ? changed : {}) as Fields
     const isPlain = Object.getPrototypeOf(own) === Object.prototype
     for (const name of Object.getOwnPropertyNames(Object.getPrototypeOf(own) ?? {}))
-      if (mutators.test(name)) Object.defineProperty(own, name, { value: markWritten, configurable: true })
+      if (mutatorNamePattern.test(name)) Object.defineProperty(own, name, { value: markWritten, configurable: true })
     if (own instanceof Map && changed instanceof Map) for (const [key, part] of own) this.#watch(part, changed.get(key))
     for (const [name, part] of Object.entries(own)) {
       if (isDeepStrictEqual(part, other[name])) continue
@@ -59,7 +59,7 @@ export class OutOfContextState {
     for (const name of isPlain ? Object.keys(other) : []) {
       if (name in own) continue
       Object.defineProperty(own, name, { set: markWritten, configurable: true })
-      this.#hidden.set(own, (this.#hidden.get(own) ?? new Set<string>()).add(name))
+      this.#hiddenProperties.set(own, (this.#hiddenProperties.get(own) ?? new Set<string>()).add(name))
     }
   }
 }

@@ -15,7 +15,7 @@ export function compareKeys(a: string, b: string): number {
 }
 
 /** The store ID that a host without a queue advertises. */
-export const noQueue = ''
+export const noQueueStoreId = ''
 
 /**
  * The `since` value that a host advertises when it is on standby, because hosts with a different queue are serving the
@@ -41,8 +41,8 @@ export class Placement {
   #endpoints: readonly Endpoint[] | undefined
   /** The hosts that accept shards, each with the hash of its name. */
   #hosts = new Map<string, number>()
-  #store = noQueue
-  #place = ''
+  #activeStoreId = noQueueStoreId
+  #databaseId = ''
   #assignments: (string | undefined)[] = []
 
   constructor(registry: ServiceRegistry, type: string) {
@@ -66,32 +66,32 @@ export class Placement {
 
   /** The ID of the queue whose hosts are assigned shards, unless all of them are on standby. */
   get store(): string {
-    this.#update()
-    return this.#store
+    this.#refreshHosts()
+    return this.#activeStoreId
   }
 
   /** Whether any host is accepting shards. */
   get hasHost(): boolean {
-    this.#update()
+    this.#refreshHosts()
     return this.#hosts.size > 0
   }
 
   /** The earliest `since` among the live hosts that use the active store, or `Infinity` if there are none. */
   get since(): number {
-    const adverts = this.endpoints.map(parseHostAdvert)
+    const adverts = this.endpoints.map(parseHostAdvertisement)
     return Math.min(...adverts.filter((each) => this.usesActiveStore(each)).map(({ since }) => since))
   }
 
   /** Whether a host uses the active store. Only such hosts are assigned shards. */
-  usesActiveStore({ store, place }: HostAdvert): boolean {
-    return store === this.store && mayBeSame(place, this.#place)
+  usesActiveStore({ store, place }: HostAdvertisement): boolean {
+    return store === this.store && mayBeSameDatabase(place, this.#databaseId)
   }
 
   /** Returns the live hosts whose store differs from the one in the given advertisement. */
-  hostsWithOtherStore({ store, place }: HostAdvert): (HostAdvert & { readonly peer: string })[] {
+  hostsWithOtherStore({ store, place }: HostAdvertisement): (HostAdvertisement & { readonly peer: string })[] {
     return this.endpoints
-      .map(parseHostAdvert)
-      .filter((other) => other.store !== store || !mayBeSame(other.place, place))
+      .map(parseHostAdvertisement)
+      .filter((other) => other.store !== store || !mayBeSameDatabase(other.place, place))
   }
 
   /** Whether a peer advertises itself as a host, with any store. */
@@ -100,22 +100,22 @@ export class Placement {
   }
 
   hasOtherHost(peer: string): boolean {
-    this.#update()
+    this.#refreshHosts()
     return this.#hosts.size > (this.#hosts.has(peer) ? 1 : 0)
   }
 
   isHost(peer: string): boolean {
-    this.#update()
+    this.#refreshHosts()
     return this.#hosts.size === 0 ? peer === this.fallbackHost : this.#hosts.has(peer)
   }
 
   /** Returns the host that should own a shard, or undefined if there are no hosts. */
   getAssignedHost(shard: number): string | undefined {
-    this.#update()
-    return this.#hosts.size === 0 ? this.fallbackHost : (this.#assignments[shard] ??= this.#choose(shard))
+    this.#refreshHosts()
+    return this.#hosts.size === 0 ? this.fallbackHost : (this.#assignments[shard] ??= this.#chooseHost(shard))
   }
 
-  #choose(shard: number): string | undefined {
+  #chooseHost(shard: number): string | undefined {
     const salt = mix32(shard + 1)
     let best: string | undefined
     let bestWeight = -1
@@ -126,21 +126,21 @@ export class Placement {
     return best
   }
 
-  #update(): void {
+  #refreshHosts(): void {
     const { endpoints } = this
     if (endpoints === this.#endpoints) return
     this.#endpoints = endpoints
-    const adverts = endpoints.map(parseHostAdvert)
-    const byAge = adverts.filter(({ store }) => store !== noQueue).sort((a, b) => a.since - b.since)
-    this.#store = byAge[0]?.store ?? noQueue
-    this.#place = byAge.find(({ store, place }) => store === this.#store && place !== '')?.place ?? ''
+    const adverts = endpoints.map(parseHostAdvertisement)
+    const byAge = adverts.filter(({ store }) => store !== noQueueStoreId).sort((a, b) => a.since - b.since)
+    this.#activeStoreId = byAge[0]?.store ?? noQueueStoreId
+    this.#databaseId = byAge.find(({ store, place }) => store === this.#activeStoreId && place !== '')?.place ?? ''
     const hosts = adverts.filter((each) => this.usesActiveStore(each) && each.isReady && each.since !== standbyMarker)
     this.#hosts = new Map(hosts.map(({ peer }) => [peer, hash32(peer, this.#seed)]))
     this.#assignments = Array.from({ length: shardCount }, () => undefined)
   }
 }
 
-export interface HostAdvert {
+export interface HostAdvertisement {
   readonly store: string
   /**
    * Distinguishes copies of a database from each other. Empty if it is unknown, as it is for hosts on release 1.2.0.
@@ -155,15 +155,15 @@ export interface HostAdvert {
   readonly isReady: boolean
 }
 
-export function hostTags({ store, since, isReady, place }: HostAdvert): string[] {
+export function toHostTags({ store, since, isReady, place }: HostAdvertisement): string[] {
   return [store, String(since), isReady ? '+' : '-', place]
 }
 
-function mayBeSame(place: string, other: string): boolean {
+function mayBeSameDatabase(place: string, other: string): boolean {
   return place === '' || other === '' || place === other
 }
 
-function parseHostAdvert({ peer, offer }: Endpoint): HostAdvert & { readonly peer: string } {
-  const [store = noQueue, since, readiness, place = ''] = offer.tags
+function parseHostAdvertisement({ peer, offer }: Endpoint): HostAdvertisement & { readonly peer: string } {
+  const [store = noQueueStoreId, since, readiness, place = ''] = offer.tags
   return { peer, store, place, since: Number(since), isReady: readiness === '+' }
 }

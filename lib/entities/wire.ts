@@ -65,17 +65,17 @@ export type EntityRequest =
    */
   | readonly [kind: typeof RequestKind.keys, after: string, limit: number, isInMemory: boolean]
 
-export const ReplyKind = { result: 0, movedReply: 1, threw: 2, failed: 3 } as const
+export const ReplyKind = { result: 0, moved: 1, threw: 2, failed: 3 } as const
 
 /** The response to an entity call. A primitive result may also be sent directly, without this wrapper. */
 export type EntityReply =
   | readonly [kind: typeof ReplyKind.result, result: unknown]
   /** The call wasn't started, and the caller should look up the owner again. */
-  | readonly [kind: typeof ReplyKind.movedReply]
+  | readonly [kind: typeof ReplyKind.moved]
   | readonly [kind: typeof ReplyKind.threw, error: ErrorRecord]
   | readonly [kind: typeof ReplyKind.failed, code: ErrorCode, message: string, maybeExecuted: boolean]
 
-export const movedReply: EntityReply = [ReplyKind.movedReply]
+export const movedReply: EntityReply = [ReplyKind.moved]
 
 /** Creates the reply for a call that wasn't started and must not be retried. */
 export function rejectedReply(code: ErrorCode, message: string): EntityReply {
@@ -83,7 +83,7 @@ export function rejectedReply(code: ErrorCode, message: string): EntityReply {
 }
 
 /** Creates the error reply for a call whose method has run. */
-export function failed(code: ErrorCode, message: string): EntityReply {
+export function failedReply(code: ErrorCode, message: string): EntityReply {
   return [ReplyKind.failed, code, message, true]
 }
 

@@ -37,11 +37,11 @@ export function decideSyncAction(
   remote: FileVersion | undefined,
 ): SyncAction {
   const incoming = remote && isNewer(remote, base) ? remote : undefined
-  if (!disk) return incoming || (remote && base?.hash) ? takeRemote : noAction
+  if (!disk) return incoming || (remote && base?.hash) ? applyRemoteAction : noAction
   const isEdited = disk.hash !== base?.hash
   const after = (version: FileVersion | undefined): number => Math.max(disk.time, (version?.time ?? -Infinity) + 1)
   if (!incoming) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : noAction
-  if (incoming.hash === disk.hash && !disk.hasNewMode) return takeRemote
+  if (incoming.hash === disk.hash && !disk.hasNewMode) return applyRemoteAction
   // The remote version has the contents that this side started from, so only this side has changed.
   const isOneSided = incoming.hash === base?.hash || (!isEdited && isSupersededBy(incoming, base))
   if (isOneSided) return { kind: 'share', time: after(incoming), remote: 'included' }
@@ -120,4 +120,4 @@ function isSupersededBy(incoming: FileVersion, base: FileVersion | undefined): b
 }
 
 const noAction: SyncAction = { kind: 'rest' }
-const takeRemote: SyncAction = { kind: 'take', isConflict: false }
+const applyRemoteAction: SyncAction = { kind: 'take', isConflict: false }

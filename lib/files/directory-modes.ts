@@ -25,7 +25,7 @@ export function ancestorModes(root: string, name: string): number[] {
 export class DirectoryModes {
   readonly #root: string
   /** Keyed by path. Bounded by the number of directories. */
-  readonly #known = new Map<string, KnownMode>()
+  readonly #knownModes = new Map<string, KnownMode>()
 
   constructor(root: string) {
     this.#root = root
@@ -33,7 +33,7 @@ export class DirectoryModes {
 
   /** Records that this peer created a directory. Its mode comes from the umask, so it isn't sent to other peers. */
   markCreated(path: string): void {
-    this.#known.set(path, { mode: readDirMode(path), by: 'made' })
+    this.#knownModes.set(path, { mode: readDirMode(path), by: 'made' })
   }
 
   /**
@@ -43,9 +43,9 @@ export class DirectoryModes {
     if (process.platform === 'win32') return [...(before ?? [])]
     return ancestorPaths(this.#root, name).map((path, depth) => {
       const mode = readDirMode(path)
-      const first = this.#known.get(path) ?? { mode, by: 'found' }
+      const first = this.#knownModes.get(path) ?? { mode, by: 'found' }
       const { by } = first.mode === mode ? first : ({ by: 'changed' } as const)
-      this.#known.set(path, { mode, by })
+      this.#knownModes.set(path, { mode, by })
       if (before === undefined || by === 'changed') return mode
       // Each peer has its own root, so the root's mode is propagated only when the user changes it.
       return (before[depth] ?? defaultDirMode) & (by === 'made' || depth === 0 ? defaultDirMode : mode)
@@ -61,7 +61,8 @@ export class DirectoryModes {
     for (const [depth, path] of ancestorPaths(this.#root, name).entries()) {
       const stats = lstatSync(path)
       // Otherwise, two peers that can't apply each other's change would keep republishing their own forever.
-      if (this.#known.get(path)?.by === 'changed') this.#known.set(path, { mode: readDirMode(path), by: 'found' })
+      if (this.#knownModes.get(path)?.by === 'changed')
+        this.#knownModes.set(path, { mode: readDirMode(path), by: 'found' })
       const allowed = (wanted[depth] ?? defaultDirMode) | 0o700
       // If the group or others can't enter the original directory, they must not be able to write to the copy.
       const writers = (allowed & 0o011) << 1
@@ -69,12 +70,12 @@ export class DirectoryModes {
       const mode = (stats.mode & (0o7000 | allowed | writers)) | lifted
       if (!stats.isDirectory() || mode === (stats.mode & 0o7777)) continue
       // Don't change a root that the user created, because its mode was chosen for the programs that read it.
-      if (depth > 0 || this.#known.get(path)?.by === 'made') this.#set(path, mode)
+      if (depth > 0 || this.#knownModes.get(path)?.by === 'made') this.#setMode(path, mode)
       else if (lifted === 0) warnTooPermissive(path, mode)
     }
   }
 
-  #set(path: string, mode: number): void {
+  #setMode(path: string, mode: number): void {
     try {
       chmodSync(path, mode)
       this.markCreated(path)

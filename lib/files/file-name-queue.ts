@@ -12,10 +12,10 @@ const batchSize = 32
  * of names.
  */
 export class FileNameQueue {
-  readonly #waiting = new Set<string | (() => void)>()
-  readonly #process: (name: string) => Promise<void>
+  readonly #queuedItems = new Set<string | (() => void)>()
+  readonly #processName: (name: string) => Promise<void>
   readonly #mayOverlap: (name: string) => boolean
-  #running: Promise<void> | undefined
+  #processingLoop: Promise<void> | undefined
   #closed = false
 
   /**
@@ -23,25 +23,25 @@ export class FileNameQueue {
    * @param mayOverlap whether a name can be processed concurrently with others
    */
   constructor(processName: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
-    this.#process = processName
+    this.#processName = processName
     this.#mayOverlap = mayOverlap
   }
 
   /** Adds a name to the queue. */
   add(name: string): void {
     if (this.#closed) return
-    this.#waiting.add(name)
-    this.#running ??= outsideRequest(() => this.#run())
+    this.#queuedItems.add(name)
+    this.#processingLoop ??= outsideRequest(() => this.#run())
   }
 
   /** Whether a name is waiting in the queue. */
   has(name: string): boolean {
-    return this.#waiting.has(name)
+    return this.#queuedItems.has(name)
   }
 
   /** Resolves once the queue is empty and all processing has finished. */
   async idle(): Promise<void> {
-    while (this.#running) await this.#running
+    while (this.#processingLoop) await this.#processingLoop
   }
 
   /**
@@ -49,8 +49,8 @@ export class FileNameQueue {
    * queue busy forever.
    */
   async flush(): Promise<void> {
-    if (!this.#running) return
-    await new Promise<void>((resolve) => this.#waiting.add(resolve))
+    if (!this.#processingLoop) return
+    await new Promise<void>((resolve) => this.#queuedItems.add(resolve))
   }
 
   /** Stops accepting names, and resolves once the queued ones have been processed. */
@@ -64,18 +64,18 @@ export class FileNameQueue {
     await Promise.resolve()
     // The last names in a backlog are processed one at a time, so no batch is still running when the loop ends.
     const batch = new Map<unknown, Promise<void>>()
-    for (const name of this.#waiting) {
-      const canBatch = () => typeof name === 'string' && this.#waiting.size > batchSize && this.#mayOverlap(name)
+    for (const name of this.#queuedItems) {
+      const canBatch = () => typeof name === 'string' && this.#queuedItems.size > batchSize && this.#mayOverlap(name)
       if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !canBatch())) {
         await Promise.all(batch.values())
         batch.clear()
       }
       const isInBatch = canBatch()
-      this.#waiting.delete(name)
+      this.#queuedItems.delete(name)
       if (typeof name !== 'string') name()
-      else if (isInBatch) batch.set(name, this.#process(name))
-      else await this.#process(name)
+      else if (isInBatch) batch.set(name, this.#processName(name))
+      else await this.#processName(name)
     }
-    this.#running = undefined
+    this.#processingLoop = undefined
   }
 }

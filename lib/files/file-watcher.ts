@@ -67,14 +67,14 @@ export class FileWatcher {
   readonly deletionDetector: DeletionDetector
   readonly #tree: WatchedTree
   readonly #options: FileWatcherOptions
-  readonly #poller: NodeJS.Timeout
+  readonly #pollTimer: NodeJS.Timeout
   #settleMs: number
   /** Like the other collections here, this is bounded by the number of files. */
-  readonly #unsettled = new Map<string, UnsettledFile>()
+  readonly #unsettledFiles = new Map<string, UnsettledFile>()
   /** The last reported state of each file, and of each symlinked directory. */
-  readonly #settled = new Map<string, FileState>()
+  readonly #settledStates = new Map<string, FileState>()
   /** The names that `open` or `close` is waiting for. */
-  readonly #awaited = new Set<string>()
+  readonly #awaitedNames = new Set<string>()
   #onAllSettled: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
@@ -83,12 +83,12 @@ export class FileWatcher {
   /** Whether the root has ever had a real birthtime, meaning one that is neither 0 nor equal to its ctime. */
   #hasBirthTime = false
   /** Unlike the tree's watchers, the guard survives scans and stays open until `close` has finished. */
-  #guard: RootGuard | undefined
+  #rootGuard: RootGuard | undefined
   /** The value of {@link WatchedTree.eventCount} when the guard was created. */
-  #eventsAtGuard = 0
+  #eventCountAtGuardStart = 0
   #lastRootCheck: Promise<void> = Promise.resolve()
   #isPolling = false
-  #pollsToScan = pollsPerScan
+  #pollsUntilScan = pollsPerScan
   #eventsAtLastPoll = WatchedTree.eventCount
   /** Whether the last poll followed a burst of events. */
   #hadBurst = false
@@ -105,7 +105,7 @@ export class FileWatcher {
     })
     this.deletionDetector = new DeletionDetector(this.#tree)
     // This timer also keeps the process alive.
-    this.#poller = setInterval(() => void this.#poll(), pollIntervalMs)
+    this.#pollTimer = setInterval(() => void this.#poll(), pollIntervalMs)
   }
 
   /**
@@ -121,7 +121,7 @@ export class FileWatcher {
 
   /** Returns the reported files below `name`, or an empty array if it isn't a directory. */
   filesBelow(name: string): string[] {
-    return [...this.#tree.namesBelow(name)].filter((below) => this.#settled.has(below))
+    return [...this.#tree.namesBelow(name)].filter((below) => this.#settledStates.has(below))
   }
 
   /** The root's real path. When watching a single file, the root is the file's directory. */
@@ -139,7 +139,7 @@ export class FileWatcher {
    * doesn't match, the file is still changing, and will be reported again.
    */
   confirmSettled(name: string, file: FileOnDisk | undefined): boolean {
-    const settled = this.#settled.get(name)
+    const settled = this.#settledStates.get(name)
     if (settled?.size === file?.data.length && settled?.time === file?.time) return true
     this.scheduleCheck(name)
     return false
@@ -147,7 +147,7 @@ export class FileWatcher {
 
   /** Reports a name once it has settled, even if there is no file system event for it. */
   scheduleCheck(name: string): void {
-    if (this.#phase !== 'closed' && !this.#unsettled.has(name)) this.#startChecking(name)
+    if (this.#phase !== 'closed' && !this.#unsettledFiles.has(name)) this.#startChecking(name)
   }
 
   /** Checks whether the root is still the same directory. */
@@ -157,7 +157,7 @@ export class FileWatcher {
 
   /** Records which files currently exist. Must be called synchronously when the user calls `close`. */
   snapshotForClose(): void {
-    const names = [...this.#settled.keys(), ...this.#unsettled.keys()]
+    const names = [...this.#settledStates.keys(), ...this.#unsettledFiles.keys()]
     this.#filesAtClose = new Set(names.filter((name) => existsSync(join(this.#tree.rootPath, name))))
   }
 
@@ -169,27 +169,27 @@ export class FileWatcher {
     this.#phase = 'closing'
     this.#tree.close()
     this.#settleMs = Math.min(this.#settleMs, maxClosingSettleMs)
-    for (const [name, { cancel, changedAt }] of this.#unsettled) {
+    for (const [name, { cancel, changedAt }] of this.#unsettledFiles) {
       cancel?.()
       this.#startChecking(name, { changedAt })
     }
     await this.#scanAndSettle()
     this.#phase = 'closed'
-    clearInterval(this.#poller)
-    this.#guard?.close()
-    for (const [name, { cancel, checks }] of this.#unsettled) {
+    clearInterval(this.#pollTimer)
+    this.#rootGuard?.close()
+    for (const [name, { cancel, checks }] of this.#unsettledFiles) {
       cancel?.()
       if (checks > 1) this.#reportBusy(name)
     }
-    this.#unsettled.clear()
+    this.#unsettledFiles.clear()
   }
 
   async #scanAndSettle(): Promise<void> {
     this.#isScanning = true
-    for (const name of this.#unsettled.keys()) this.#awaited.add(name)
+    for (const name of this.#unsettledFiles.keys()) this.#awaitedNames.add(name)
     await this.#refreshRoot({ mustScan: true })
     this.#isScanning = false
-    if (this.#awaited.size > 0) await new Promise<void>((resolve) => (this.#onAllSettled = resolve))
+    if (this.#awaitedNames.size > 0) await new Promise<void>((resolve) => (this.#onAllSettled = resolve))
   }
 
   async #poll(): Promise<void> {
@@ -197,13 +197,13 @@ export class FileWatcher {
     this.#isPolling = true
     this.#hadBurst = this.#isInBurst
     // Postpone the scan until the burst is over, because a single scan is enough.
-    if (this.#hadBurst) this.#pollsToScan = 2
+    if (this.#hadBurst) this.#pollsUntilScan = 2
     this.#eventsAtLastPoll = WatchedTree.eventCount
-    const isDue = --this.#pollsToScan === 0
-    if (isDue) this.#pollsToScan = pollsPerScan
+    const isDue = --this.#pollsUntilScan === 0
+    if (isDue) this.#pollsUntilScan = pollsPerScan
     await this.#refreshRoot({ mustScan: isDue })
     await this.#tree.detectMounts()
-    await this.#compareAll([...this.#tree.links])
+    await this.#checkAllIfChanged([...this.#tree.links])
     this.#isPolling = false
   }
 
@@ -220,13 +220,13 @@ export class FileWatcher {
         if (this.#mayRootBeReplaced) oldGuard = this.#renewGuard(base)
         const root = await stat(join(base, sep))
         this.#hasBirthTime ||= root.birthtimeMs > 0 && root.birthtimeMs !== root.ctimeMs
-        const hadEvent = this.#guard ? oldGuard?.hadEvent === true : isSuspect
+        const hadEvent = this.#rootGuard ? oldGuard?.hadEvent === true : isSuspect
         const isSameInode = base === tree.realRoot && root.dev === before?.dev && root.ino === before.ino
         const isKnown = isSameInode && ((await this.#probeRoot(oldGuard)) ?? this.#isSameRoot(before, root, hadEvent))
         if (isKnown && root.mode !== before.mode) {
           // Recheck every file, because each file's record includes the root's mode.
           this.#rootStats = root
-          for (const name of this.#settled.keys()) this.scheduleCheck(name)
+          for (const name of this.#settledStates.keys()) this.scheduleCheck(name)
         }
         if (isKnown && !mustScan) return
         if (!isKnown) {
@@ -240,13 +240,13 @@ export class FileWatcher {
       } catch (error) {
         if (!before) return
         this.#rootStats = undefined
-        this.#guard?.close()
+        this.#rootGuard?.close()
         tree.unwatch('')
         if (this.#phase !== 'closing') this.#options.onError(error as Error)
       } finally {
         oldGuard?.close()
       }
-      await this.#compareAll([...this.#settled.keys()])
+      await this.#checkAllIfChanged([...this.#settledStates.keys()])
     }))
   }
 
@@ -269,7 +269,7 @@ export class FileWatcher {
    */
   async #probeRoot(oldGuard: RootGuard | undefined): Promise<boolean | undefined> {
     if (!oldGuard || this.#hasBirthTime || !this.deletionDetector.hasMissingFile) return undefined
-    return this.#guard?.isSameAs(oldGuard)
+    return this.#rootGuard?.isSameAs(oldGuard)
   }
 
   /** Whether the guard has seen an event for the root, or may have missed one. */
@@ -277,17 +277,17 @@ export class FileWatcher {
     // While closing, a pending event would arrive too late.
     if (this.#phase === 'closing') return true
     return (
-      this.#guard?.hadEvent === true ||
-      (this.#mayHaveMissedEvents && WatchedTree.eventCount - this.#eventsAtGuard >= burstThreshold)
+      this.#rootGuard?.hadEvent === true ||
+      (this.#mayHaveMissedEvents && WatchedTree.eventCount - this.#eventCountAtGuardStart >= burstThreshold)
     )
   }
 
   /** Returns the previous guard, which the caller must close. */
   #renewGuard(base: string): RootGuard | undefined {
-    const old = this.#guard
+    const old = this.#rootGuard
     const isNeeded = this.#options.mayProbe === true && process.platform === 'linux' && this.#phase !== 'closed'
-    this.#guard = isNeeded ? new RootGuard(base) : undefined
-    this.#eventsAtGuard = WatchedTree.eventCount
+    this.#rootGuard = isNeeded ? new RootGuard(base) : undefined
+    this.#eventCountAtGuardStart = WatchedTree.eventCount
     return old
   }
 
@@ -302,29 +302,29 @@ export class FileWatcher {
   #handleChange(name: string, isCertain: boolean): void {
     if (this.#phase === 'closed') return
     if (name === '') return void this.#refreshRoot({ mustScan: true, isSuspect: true })
-    const unsettled = this.#unsettled.get(name)
+    const unsettled = this.#unsettledFiles.get(name)
     if (unsettled && isCertain) unsettled.changedAt = Date.now()
     if (unsettled) unsettled.isStale ||= isCertain
     // Known files are compared after the scan.
-    else if (isCertain || !this.#settled.has(name)) this.#startChecking(name, { isFound: !isCertain })
+    else if (isCertain || !this.#settledStates.has(name)) this.#startChecking(name, { isFound: !isCertain })
   }
 
-  async #compareAll(names: readonly string[]): Promise<void> {
-    await Promise.all(names.map((name) => this.#compare(name)))
+  async #checkAllIfChanged(names: readonly string[]): Promise<void> {
+    await Promise.all(names.map((name) => this.#checkIfChanged(name)))
   }
 
-  async #compare(name: string): Promise<void> {
-    if (this.#unsettled.has(name)) return
+  async #checkIfChanged(name: string): Promise<void> {
+    if (this.#unsettledFiles.has(name)) return
     const state = await this.#readState(name)
     const isLost = state?.isDirectory === true && !this.#tree.hasDir(name)
-    if (isLost || !isSameState(state, this.#settled.get(name))) this.scheduleCheck(name)
+    if (isLost || !isSameState(state, this.#settledStates.get(name))) this.scheduleCheck(name)
   }
 
   #startChecking(name: string, { isFound = false, changedAt = Date.now() } = {}): void {
     const unsettled: UnsettledFile = { state: null, checks: 0, changedAt, isStale: false, cancel: undefined }
-    this.#unsettled.set(name, unsettled)
-    if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaited.add(name)
-    void this.#check(name, unsettled, isFound && this.#phase === 'opening')
+    this.#unsettledFiles.set(name, unsettled)
+    if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaitedNames.add(name)
+    void this.#checkUntilSettled(name, unsettled, isFound && this.#phase === 'opening')
   }
 
   /**
@@ -332,41 +332,41 @@ export class FileWatcher {
    * mtime is sufficient. Later it isn't, because a file that is being truncated can be empty and still have its old
    * mtime.
    */
-  async #check(name: string, unsettled: UnsettledFile, trustsAge = false): Promise<void> {
+  async #checkUntilSettled(name: string, unsettled: UnsettledFile, trustsAge = false): Promise<void> {
     unsettled.isStale = false
     const state = await this.#readState(name)
-    if (this.#unsettled.get(name) !== unsettled) return
-    if (state?.isDirectory || this.#tree.hasDir(name)) await this.#rescan(name, state)
-    if (this.#unsettled.get(name) !== unsettled) return
+    if (this.#unsettledFiles.get(name) !== unsettled) return
+    if (state?.isDirectory || this.#tree.hasDir(name)) await this.#rescanDir(name, state)
+    if (this.#unsettledFiles.get(name) !== unsettled) return
     const isOld = trustsAge && state !== undefined && Date.now() - state.time >= this.#settleMs
     const isQuiet = isOld || state?.isDirectory === true || isSameState(state, unsettled.state)
-    if (isQuiet && !unsettled.isStale) return this.#report(name, state, unsettled.changedAt)
+    if (isQuiet && !unsettled.isStale) return this.#reportSettled(name, state, unsettled.changedAt)
     unsettled.state = state
     if (++unsettled.checks > 1) this.#stopAwaiting(name)
     if (unsettled.checks === checksUntilBusy) this.#reportBusy(name)
     const waitMs = state && !state.isDirectory ? this.#settleMs : replaceWindowMs
-    unsettled.cancel = setLongTimeout(systemClock, waitMs, () => void this.#check(name, unsettled))
+    unsettled.cancel = setLongTimeout(systemClock, waitMs, () => void this.#checkUntilSettled(name, unsettled))
   }
 
   /** Handles a name that is, or used to be, a directory. */
-  async #rescan(name: string, state: FileState | undefined): Promise<void> {
+  async #rescanDir(name: string, state: FileState | undefined): Promise<void> {
     const before = [...this.#tree.namesBelow(name)]
     if (state?.isDirectory) await this.#tree.scan(name)
     else this.#tree.unwatch(name)
-    await this.#compareAll(before.filter((below) => this.#settled.has(below)))
+    await this.#checkAllIfChanged(before.filter((below) => this.#settledStates.has(below)))
   }
 
-  #report(name: string, state: FileState | undefined, changedAt: number): void {
-    this.#unsettled.delete(name)
+  #reportSettled(name: string, state: FileState | undefined, changedAt: number): void {
+    this.#unsettledFiles.delete(name)
     this.#stopAwaiting(name)
     if (!state && this.#filesAtClose.has(name)) return
-    if (state && (!state.isDirectory || this.#tree.links.has(name))) this.#settled.set(name, state)
-    else this.#settled.delete(name)
+    if (state && (!state.isDirectory || this.#tree.links.has(name))) this.#settledStates.set(name, state)
+    else this.#settledStates.delete(name)
     this.#options.onSettled(name, state ? undefined : changedAt)
   }
 
   #stopAwaiting(name: string): void {
-    if (this.#awaited.delete(name) && this.#awaited.size === 0) this.#onAllSettled()
+    if (this.#awaitedNames.delete(name) && this.#awaitedNames.size === 0) this.#onAllSettled()
   }
 
   #reportBusy(name: string): void {

@@ -34,7 +34,7 @@ export function parseOrigin(text: string | undefined): Origin | undefined {
 }
 
 /** Returns the prefix shared by the advert keys of all listings for a key prefix. */
-export function advertPrefix(keyPrefix: string): string {
+export function listingKeyPrefix(keyPrefix: string): string {
   return `files ${shortHash(keyPrefix)} `
 }
 
@@ -60,13 +60,13 @@ export class Listing {
   /** The {@link Origin}, encoded as a string. */
   readonly origin: string
   readonly #port: PeerPort
-  readonly #advertKey: string
+  readonly #advertisementKey: string
   readonly #entries = new Map<string, number>()
 
   private constructor(port: PeerPort, keyPrefix: string, origin: string) {
     this.origin = origin
     this.#port = port
-    this.#advertKey = advertPrefix(keyPrefix) + origin
+    this.#advertisementKey = listingKeyPrefix(keyPrefix) + origin
   }
 
   /** Returns the listing for an absolute path. A new input on the same peer reuses the previous input's listing. */
@@ -88,12 +88,12 @@ export class Listing {
    *
    * @throws TelepathineError `ERR_TOO_LARGE`
    */
-  set(name: string, listed: number | undefined): void {
-    if (this.#entries.get(name) === listed) return
-    const value = listed === undefined ? undefined : Buffer.concat([Buffer.of(listed), Buffer.from(name)])
-    this.#port.advertise(`${this.#advertKey} ${shortHash(name, 20)}`, value)
-    if (listed === undefined) this.#entries.delete(name)
-    else this.#entries.set(name, listed)
+  set(name: string, status: number | undefined): void {
+    if (this.#entries.get(name) === status) return
+    const value = status === undefined ? undefined : Buffer.concat([Buffer.of(status), Buffer.from(name)])
+    this.#port.advertise(`${this.#advertisementKey} ${shortHash(name, 20)}`, value)
+    if (status === undefined) this.#entries.delete(name)
+    else this.#entries.set(name, status)
   }
 
   /**
@@ -102,6 +102,6 @@ export class Listing {
    * @throws TelepathineError `ERR_TOO_LARGE`
    */
   markComplete(): void {
-    this.#port.advertise(this.#advertKey, Buffer.of(1))
+    this.#port.advertise(this.#advertisementKey, Buffer.of(1))
   }
 }

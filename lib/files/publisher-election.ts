@@ -32,12 +32,12 @@ export class PublisherElection {
   readonly #keyPrefix: string
   readonly #context: ElectionContext
   /** The versions that this peer publishes, and when it published them. */
-  readonly #published = new Map<string, FileVersion & { readonly at: number }>()
+  readonly #publishedVersions = new Map<string, FileVersion & { readonly at: number }>()
   /**
    * Files without a publisher that another peer is expected to take over. The value is true once the wait has expired.
    */
-  readonly #orphans = new Map<string, boolean>()
-  #cancelTakeOver: (() => void) | undefined
+  readonly #awaitingTakeover = new Map<string, boolean>()
+  #cancelTakeoverTimer: (() => void) | undefined
 
   constructor(peer: Telepathine, keyPrefix: string, context: ElectionContext) {
     this.#peer = peer
@@ -47,7 +47,7 @@ export class PublisherElection {
 
   /** Records that this peer has published a version. */
   recordPublished(name: string, version: FileVersion): void {
-    this.#published.set(name, { ...version, at: systemClock.now() })
+    this.#publishedVersions.set(name, { ...version, at: systemClock.now() })
   }
 
   /**
@@ -57,21 +57,21 @@ export class PublisherElection {
    */
   shouldPublish(name: string, version: FileVersion, mayWait: boolean): boolean {
     const self = this.#peer.name
-    const hasWaited = this.#orphans.get(name)
-    this.#orphans.delete(name)
+    const hasWaited = this.#awaitingTakeover.get(name)
+    this.#awaitingTakeover.delete(name)
     const live = this.#peer.livePeers()
     const publishers = live.filter((peer) => this.#context.publishes(peer, name, version))
-    const shared = this.#published.get(name)
+    const shared = this.#publishedVersions.get(name)
     const isOurs = shared !== undefined && !isNewer(shared, version) && !isNewer(version, shared)
     if (!isOurs || publishers.some((peer) => peer < self)) this.withdraw(name)
     if (isOurs || publishers.length > 0) return false
     const rank = live.filter((peer) => peer < self && this.#context.isSyncing(peer)).length
     if (rank === 0 || hasWaited === true || !mayWait) return true
-    this.#orphans.set(name, false)
-    this.#cancelTakeOver ??= systemClock.after(rank * takeoverDelayMs, () => {
-      this.#cancelTakeOver = undefined
-      for (const orphan of this.#orphans.keys()) {
-        this.#orphans.set(orphan, true)
+    this.#awaitingTakeover.set(name, false)
+    this.#cancelTakeoverTimer ??= systemClock.after(rank * takeoverDelayMs, () => {
+      this.#cancelTakeoverTimer = undefined
+      for (const orphan of this.#awaitingTakeover.keys()) {
+        this.#awaitingTakeover.set(orphan, true)
         this.#context.onWaitExpired(orphan)
       }
     })
@@ -79,14 +79,14 @@ export class PublisherElection {
   }
 
   withdraw(name: string): void {
-    if (!this.#published.has(name)) return
+    if (!this.#publishedVersions.has(name)) return
     this.#peer.delete(this.#keyPrefix + name)
-    this.#published.delete(name)
+    this.#publishedVersions.delete(name)
   }
 
   /** Stops waiting for other peers to take over files. */
   stop(): void {
-    this.#cancelTakeOver?.()
+    this.#cancelTakeoverTimer?.()
   }
 
   /**
@@ -97,16 +97,16 @@ export class PublisherElection {
   handOff(): void {
     // Start with the newest records, which may still be unsent, because setting a record again moves it to the end of
     // the log.
-    for (const [name, { hash, at }] of [...this.#published].sort(([, a], [, b]) => b.at - a.at)) {
+    for (const [name, { hash, at }] of [...this.#publishedVersions].sort(([, a], [, b]) => b.at - a.at)) {
       // Deletion records expire automatically.
       if (hash === '') continue
-      if (systemClock.now() - at < lingerMs) this.#expireSoon(name)
+      if (systemClock.now() - at < lingerMs) this.#republishWithShortTtl(name)
       else this.withdraw(name)
     }
   }
 
   /** Republishes a record with a short TTL. If the peer is overloaded, the record is left unchanged. */
-  #expireSoon(name: string): void {
+  #republishWithShortTtl(name: string): void {
     const key = this.#keyPrefix + name
     const record = parseRecord(this.#peer.get(key))
     try {

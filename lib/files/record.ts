@@ -180,7 +180,7 @@ export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefi
   let best: FileRecord | undefined
   for (const record of records) {
     if (!best || record.time > best.time) best = record
-    else if (record.time === best.time && outranks(record, best)) best = record
+    else if (record.time === best.time && isPreferredRecord(record, best)) best = record
   }
   return best
 }
@@ -189,7 +189,7 @@ export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefi
  * Whether `record` is preferred over `other`. If they have the same version, the one with ancestry wins, because peers
  * on earlier releases publish versions without it.
  */
-function outranks(record: FileRecord, other: FileRecord): boolean {
+function isPreferredRecord(record: FileRecord, other: FileRecord): boolean {
   const [a, b] = [versionOf(record), versionOf(other)]
   return isNewer(a, b) || (!isNewer(b, a) && a.seen !== undefined && b.seen === undefined)
 }

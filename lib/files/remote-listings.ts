@@ -1,6 +1,6 @@
 import type { Notice } from '../gossip/effects.js'
 import { systemKey } from '../peer/names.js'
-import { advertPrefix, ListingStatus, parseOrigin, type Origin } from './listing.js'
+import { listingKeyPrefix, ListingStatus, parseOrigin, type Origin } from './listing.js'
 import { ancestorDirs } from './name.js'
 
 /** The file listing that one run of a `FileInput` on another peer has published. */
@@ -31,21 +31,21 @@ export interface RemoteListingHandlers {
  * Tracks the file listings that other peers publish (see {@link Listing}). Bounded by the size of those peers' state.
  */
 export class RemoteListings {
-  readonly #prefix: string
+  readonly #listingPrefix: string
   readonly #handlers: RemoteListingHandlers
   readonly #listings = new Map<string, RemoteListing>()
 
   constructor(keyPrefix: string, handlers: RemoteListingHandlers) {
-    this.#prefix = systemKey(advertPrefix(keyPrefix))
+    this.#listingPrefix = systemKey(listingKeyPrefix(keyPrefix))
     this.#handlers = handlers
   }
 
   /** Applies a gossip notice if it concerns a listing. */
   handleNotice(notice: Notice): void {
-    if ((notice.kind !== 'set' && notice.kind !== 'delete') || !notice.key.startsWith(this.#prefix)) return
+    if ((notice.kind !== 'set' && notice.kind !== 'delete') || !notice.key.startsWith(this.#listingPrefix)) return
     const { peer } = notice
-    const [origin, id] = notice.key.slice(this.#prefix.length).split(' ')
-    const listing = this.#getOrCreate({ peer, origin })
+    const [origin, id] = notice.key.slice(this.#listingPrefix.length).split(' ')
+    const listing = this.#getOrCreateListing({ peer, origin })
     if (!listing) return
     if (id === undefined) {
       listing.isComplete = notice.kind === 'set'
@@ -67,7 +67,7 @@ export class RemoteListings {
   /**
    * Returns the listing for a peer and origin, creating it if necessary. Returns undefined if the origin is invalid.
    */
-  #getOrCreate({ peer, origin: encodedOrigin }: FileSource): RemoteListing | undefined {
+  #getOrCreateListing({ peer, origin: encodedOrigin }: FileSource): RemoteListing | undefined {
     const known = this.#listings.get(`${peer} ${encodedOrigin}`)
     const origin = known ? undefined : parseOrigin(encodedOrigin)
     if (!origin) return known
@@ -104,17 +104,19 @@ export class RemoteListings {
     if (!live.has(fileSource.peer) && listings.some((listing) => listing.entries.get(name) === ListingStatus.deleted))
       return true
     const current = authoritativeListings(listings, fileSource, live)
-    return current.length > 0 && current.every((listing) => listing.isComplete && !mayHave(listing, name, fileSource))
+    return (
+      current.length > 0 && current.every((listing) => listing.isComplete && !mayIncludeFile(listing, name, fileSource))
+    )
   }
 
   /** Finds an ancestor directory of a file in which the live successor of the file's source sees no files. */
-  findUnlistedDir(
+  findEmptyAncestor(
     name: string,
     fileSource: FileSource,
     live: ReadonlySet<string>,
   ): { peer: string; folder: string } | undefined {
     for (const listing of authoritativeListings([...this.#listings.values()], fileSource, live)) {
-      const folder = unlistedAncestor(listing, name)
+      const folder = findUnknownAncestor(listing, name)
       if (folder !== undefined && !listing.entries.has(name) && live.has(listing.peer) && listing.isComplete)
         return { peer: listing.peer, folder }
     }
@@ -146,12 +148,12 @@ function authoritativeListings(
  * Whether a listing may include a file, either by name or through an entry for an ancestor directory. The input that
  * shared a file always lists it by name.
  */
-function mayHave(listing: RemoteListing, name: string, { peer, origin }: FileSource): boolean {
+function mayIncludeFile(listing: RemoteListing, name: string, { peer, origin }: FileSource): boolean {
   if (listing.entries.get(name) === ListingStatus.present) return true
   const isOwn = listing.peer === peer && listing.origin.since === parseOrigin(origin)?.since
-  return !isOwn && unlistedAncestor(listing, name) !== undefined
+  return !isOwn && findUnknownAncestor(listing, name) !== undefined
 }
 
-function unlistedAncestor({ entries }: RemoteListing, name: string): string | undefined {
+function findUnknownAncestor({ entries }: RemoteListing, name: string): string | undefined {
   return ancestorDirs(name).find((folder) => entries.has(`${folder}/`))
 }

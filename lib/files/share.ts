@@ -70,17 +70,17 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Failed files that are queued for a retry. If the same error occurs, it isn't reported again. */
   readonly #queuedRetries = new Set<string>()
   /** Files that failed because something was blocking their path. */
-  readonly #blocked = new Set<string>()
+  readonly #blockedFiles = new Set<string>()
   #retryDelayMs = retryDelaysMs.first
   #cancelRetry: (() => void) | undefined
   /** Peers that have ever published the {@link FileSync} marker key. A peer is removed when it is forgotten. */
   readonly #syncingPeers = new Set<string>()
   /** Whether `close` timed out waiting for the peer to drain. */
   #hasDrainTimedOut = false
-  #draining: Promise<void> | undefined
+  #drainPromise: Promise<void> | undefined
   #hasOpened = false
-  #opening: Promise<void> | undefined
-  #closing: Promise<void> | undefined
+  #openPromise: Promise<void> | undefined
+  #closePromise: Promise<void> | undefined
   readonly #cleanups = new Set<() => void>()
 
   constructor(peer: Telepathine, keyPrefix: string) {
@@ -95,7 +95,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
    * written. Rejects if the path can't be watched or written to.
    */
   async ready(): Promise<this> {
-    await this.#opening
+    await this.#openPromise
     return this
   }
 
@@ -107,9 +107,9 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
    * remain available from the other syncing peers.
    */
   close(): Promise<void> {
-    if (!this.#closing) this.watch?.snapshotForClose()
-    this.#closing ??= this.#close()
-    return this.#closing
+    if (!this.#closePromise) this.watch?.snapshotForClose()
+    this.#closePromise ??= this.#close()
+    return this.#closePromise
   }
 
   /** Calls {@link FileShare.close}, to support `await using`. */
@@ -119,7 +119,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Whether {@link close} has been called. */
   get closed(): boolean {
-    return this.#closing !== undefined
+    return this.#closePromise !== undefined
   }
 
   /** Acquires resources and processes the existing files. */
@@ -148,8 +148,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Starts syncing. Subclasses must call this at the end of their constructor. */
   protected begin(): void {
     this.atClose(getPeerPort(this.peer).shutdown.add({ handOffState: () => this.close() }))
-    this.#opening = outsideRequest(() => this.#open()).catch(throwRedacted)
-    this.#opening.catch((error: unknown) => this.report(error))
+    this.#openPromise = outsideRequest(() => this.#open()).catch(throwRedacted)
+    this.#openPromise.catch((error: unknown) => this.report(error))
   }
 
   /**
@@ -237,8 +237,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Schedules a retry for files whose paths were blocked. Call this after removing a file. */
   protected retryBlocked(): void {
-    for (const name of this.#blocked) this.#retry(name)
-    this.#blocked.clear()
+    for (const name of this.#blockedFiles) this.#retryFile(name)
+    this.#blockedFiles.clear()
   }
 
   async #tryUpdate(name: string): Promise<void> {
@@ -246,7 +246,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     try {
       await this.update(name)
       this.#errorCodes.delete(name)
-      this.#blocked.delete(name)
+      this.#blockedFiles.delete(name)
       if (this.#errorCodes.size === 0) this.#retryDelayMs = retryDelaysMs.first
     } catch (error) {
       if (isStoppedError(error)) return void this.#pendingUntilStart.add(name)
@@ -259,24 +259,24 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   #retryLater(name: string, code: string | undefined): void {
     this.#errorCodes.set(name, code)
-    if (code === 'ERR_DENIED') this.#blocked.add(name)
+    if (code === 'ERR_DENIED') this.#blockedFiles.add(name)
     this.#cancelRetry ??= systemClock.after(this.#retryDelayMs, () => {
       this.#cancelRetry = undefined
       this.#retryDelayMs = Math.min(2 * this.#retryDelayMs, retryDelaysMs.last)
-      for (const failed of this.#errorCodes.keys()) this.#retry(failed)
+      for (const failed of this.#errorCodes.keys()) this.#retryFile(failed)
     })
   }
 
-  #retry(name: string): void {
+  #retryFile(name: string): void {
     if (!this.queue.has(name)) this.#queuedRetries.add(name)
     this.queue.add(name)
   }
 
   /** Resolves when the peer drains its buffers or stops, when `close` is called, or when `close` times out. */
   #waitForDrain(): Promise<void> {
-    return (this.#draining ??= new Promise((resolve) => {
+    return (this.#drainPromise ??= new Promise((resolve) => {
       const done = () => {
-        this.#draining = undefined
+        this.#drainPromise = undefined
         this.peer.off('drain', done)
         this.peer.off('stop', done)
         this.#cleanups.delete(done)
@@ -310,7 +310,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     await Promise.resolve()
     this.#removeListeners()
     // Don't wait for a peer that was never started, since it has nothing to publish.
-    if (this.#hasOpened) await this.#opening?.catch(() => undefined)
+    if (this.#hasOpened) await this.#openPromise?.catch(() => undefined)
     // Opening may have added more listeners.
     this.#removeListeners()
     await this.watch?.close()
@@ -327,7 +327,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
       subject: this.keyPrefix,
       cause: `the last change of ${what} was not shared`,
       remedy,
-      reportLostMessages: 'files',
+      lossKind: 'files',
       count: others.length + 1,
       isHandled: true,
     })

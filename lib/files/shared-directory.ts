@@ -95,7 +95,7 @@ export class SharedDirectory {
    */
   readonly #createdDirs = new Map<string, DirectoryIdentity | undefined>()
   /** The size of each written file. Bounded by `maxTotalSize`. */
-  readonly #sizes = new Map<string, number>()
+  readonly #fileSizes = new Map<string, number>()
   #totalBytes = 0
   /** The root's stats when it was opened. */
   readonly #rootStats: Stats
@@ -144,24 +144,24 @@ export class SharedDirectory {
 
   /** Resolves to a file's modification time in Unix ms, or undefined if it isn't a regular file. */
   async getModifiedTime(name: string): Promise<number | undefined> {
-    const stats = await this.#stat(this.#path(name))
+    const stats = await this.#lstatIfExists(this.#resolvePath(name))
     return stats?.isFile() ? Math.round(stats.mtimeMs) : undefined
   }
 
   /** Resolves to a file's ctime in Unix ms, which a rename also updates, or undefined if the file is missing. */
   async getChangeTime(name: string): Promise<number | undefined> {
-    const stats = await this.#stat(this.#path(name))
+    const stats = await this.#lstatIfExists(this.#resolvePath(name))
     return stats && Math.round(stats.ctimeMs)
   }
 
   /** Sets the modification time of a file. */
   async touch(name: string, time: number): Promise<void> {
-    await utimes(this.#path(name), time / 1_000, time / 1_000)
+    await utimes(this.#resolvePath(name), time / 1_000, time / 1_000)
   }
 
   /** Applies the given permissions, and resolves to the file's actual permissions afterwards. */
   async setPermissions(name: string, { executable, mode, folders }: WriteOptions): Promise<Permissions> {
-    const path = this.#path(name)
+    const path = this.#resolvePath(name)
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const before = (await lstat(path)).mode & 0o7777
     const wanted = mode ?? (executable === undefined ? before : withExecutable(before, executable))
@@ -175,7 +175,7 @@ export class SharedDirectory {
    * @throws Rejects with `ERR_TOO_LARGE`, or with `ERR_BUSY` if the file keeps changing.
    */
   async read(name: string, maxFileSize = this.#limits.maxFileSize): Promise<FileOnDisk | undefined> {
-    const path = this.#path(name)
+    const path = this.#resolvePath(name)
     if (!(await this.#parentsAreDirectories(name))) return undefined
     return readStableFile(path, name, maxFileSize)
   }
@@ -194,7 +194,7 @@ export class SharedDirectory {
     time: number,
     options: WriteOptions = {},
   ): Promise<Permissions | undefined> {
-    const oldBytes = this.#sizes.get(name) ?? 0
+    const oldBytes = this.#fileSizes.get(name) ?? 0
     const totalBytes = this.#totalBytes - oldBytes + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
     if (data.length > maxFileSize) throw tooLargeError(name, data.length, maxFileSize)
@@ -203,7 +203,7 @@ export class SharedDirectory {
     this.#setSize(name, Math.max(oldBytes, data.length))
     let permissions: Permissions | undefined
     try {
-      const write = (): Promise<Permissions | undefined> => this.#write(name, data, time, options)
+      const write = (): Promise<Permissions | undefined> => this.#writeAtomically(name, data, time, options)
       permissions = await (this.#backups?.retryIfDiskFull(data.length, write) ?? write())
       return permissions
     } finally {
@@ -212,21 +212,21 @@ export class SharedDirectory {
   }
 
   #setSize(name: string, bytes: number): void {
-    this.#totalBytes += bytes - (this.#sizes.get(name) ?? 0)
-    if (bytes > 0) this.#sizes.set(name, bytes)
-    else this.#sizes.delete(name)
+    this.#totalBytes += bytes - (this.#fileSizes.get(name) ?? 0)
+    if (bytes > 0) this.#fileSizes.set(name, bytes)
+    else this.#fileSizes.delete(name)
   }
 
-  async #write(
+  async #writeAtomically(
     name: string,
     data: Uint8Array,
     time: number,
     { executable = false, mode, folders, mayReplace, expected }: WriteOptions,
   ): Promise<Permissions | undefined> {
-    const path = this.#path(name)
+    const path = this.#resolvePath(name)
     await this.#makeParents(name)
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
-    const stats = await this.#stat(path)
+    const stats = await this.#lstatIfExists(path)
     if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw pathBlockedError(name, 'a directory')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw pathBlockedError(name, 'a link or a device')
     const partial = tempPathIn(dirname(path))
@@ -269,7 +269,7 @@ export class SharedDirectory {
    * between this and replacing the file.
    */
   async #backUp(name: string, expected: ExpectedFileState | undefined, next?: Uint8Array): Promise<void> {
-    const path = this.#path(name)
+    const path = this.#resolvePath(name)
     let kept: Stats | undefined
     for (let attempt = 0; this.#backups && attempt < maxReadAttempts; attempt++) {
       const now = lstatSync(path, { throwIfNoEntry: false })
@@ -287,9 +287,9 @@ export class SharedDirectory {
    * there was no such file, or if it wasn't in the expected state.
    */
   async remove(name: string, expected?: ExpectedFileState): Promise<boolean> {
-    const path = this.#path(name)
+    const path = this.#resolvePath(name)
     this.#setSize(name, 0)
-    if (!(await this.#parentsAreDirectories(name)) || !(await this.#stat(path))?.isFile()) return false
+    if (!(await this.#parentsAreDirectories(name)) || !(await this.#lstatIfExists(path))?.isFile()) return false
     await this.#backUp(name, expected)
     if (!removeIfUnchanged(path, expected)) return false
     for (let parent = dirname(path); this.#createdDirs.has(parent); parent = dirname(parent)) {
@@ -304,9 +304,9 @@ export class SharedDirectory {
   }
 
   /** Removes temporary files that killed processes left in the root and in the directories of the given files. */
-  async removePartials(names: Iterable<string>): Promise<void> {
+  async removeTempFiles(names: Iterable<string>): Promise<void> {
     const parents = new Set([this.#root])
-    for (const name of names) if (!fileNameError(name)) parents.add(dirname(this.#path(name)))
+    for (const name of names) if (!fileNameError(name)) parents.add(dirname(this.#resolvePath(name)))
     for (const parent of parents) {
       if ((await realpath(parent).catch(() => undefined)) !== parent) continue
       for (const entry of await readdir(parent).catch(() => [])) {
@@ -315,13 +315,13 @@ export class SharedDirectory {
     }
   }
 
-  #path(name: string): string {
+  #resolvePath(name: string): string {
     const issue = fileNameError(name)
     if (issue) throw redactedError('ERR_KEY', `the file name ${JSON.stringify(name)} ${issue}`)
     return join(this.#root, ...name.split('/'))
   }
 
-  async #stat(path: string): Promise<Stats | undefined> {
+  async #lstatIfExists(path: string): Promise<Stats | undefined> {
     return lstat(path).catch((error: NodeJS.ErrnoException) => {
       if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return undefined
       throw error
@@ -334,7 +334,7 @@ export class SharedDirectory {
     for (let depth = 1; depth <= parts.length; depth++) {
       const parent = parts.slice(0, depth).join('/')
       const path = join(this.#root, ...parts.slice(0, depth))
-      const stats = await this.#stat(path)
+      const stats = await this.#lstatIfExists(path)
       if (stats?.isDirectory()) continue
       if (stats)
         throw pathBlockedError(name, stats.isFile() ? `the file "${parent}"` : `"${parent}", a link or a device,`)
@@ -347,7 +347,7 @@ export class SharedDirectory {
   async #parentsAreDirectories(name: string): Promise<boolean> {
     const parts = name.split('/').slice(0, -1)
     for (let depth = 1; depth <= parts.length; depth++) {
-      if (!(await this.#stat(join(this.#root, ...parts.slice(0, depth))))?.isDirectory()) return false
+      if (!(await this.#lstatIfExists(join(this.#root, ...parts.slice(0, depth))))?.isDirectory()) return false
     }
     return true
   }

@@ -57,7 +57,7 @@ export class Trash implements BackupStore {
    * The trash directory's name without its random suffix. The suffix isn't stored, because a web server may expose the
    * journal.
    */
-  readonly #prefix: string
+  readonly #dirNamePrefix: string
   readonly #cancelSweeps: () => void
   #root: string | undefined
   /**
@@ -66,7 +66,7 @@ export class Trash implements BackupStore {
    */
   readonly #latestCopies = new Map<string, TrashedFile>()
   readonly #olderCopies = new Set<TrashedFile>()
-  #bytes = 0
+  #totalBytes = 0
   #operationQueue: Promise<unknown> = Promise.resolve()
 
   /** Enforces the limits until {@link close} is called. The trash directory is created when the first copy is saved. */
@@ -74,7 +74,7 @@ export class Trash implements BackupStore {
     this.#owner = owner
     this.#limits = limits
     const { dir, journal } = owner
-    this.#prefix = `${journalPrefix}trash-${truncateToBytes(basename(dir), 60)}-${shortHash(basename(journal), 8)}-`
+    this.#dirNamePrefix = `${journalPrefix}trash-${truncateToBytes(basename(dir), 60)}-${shortHash(basename(journal), 8)}-`
     this.#cancelSweeps = every(systemClock, Math.min(maxSweepIntervalMs, limits.maxAgeMS), () => this.#sweep())
     this.#sweep()
     if (journal === '' || !isInside(journal, dir)) return
@@ -93,7 +93,7 @@ export class Trash implements BackupStore {
   async backUp(name: string, path: string): Promise<void> {
     try {
       const file = await openFile(path)
-      if (file) await this.#copy(name, file).finally(() => file.close())
+      if (file) await this.#copyToTrash(name, file).finally(() => file.close())
     } catch (error) {
       if (isDiskFull(error)) return this.#warnNoRoomForCopy(name)
       const { dir, saveElsewhere, reporter } = this.#owner
@@ -128,11 +128,11 @@ export class Trash implements BackupStore {
     await this.#operationQueue
   }
 
-  async #copy(name: string, file: FileHandle): Promise<void> {
+  async #copyToTrash(name: string, file: FileHandle): Promise<void> {
     const { size, mode, mtime, dev } = await file.stat()
     const bytes = roundUpToBlocks(size)
     if (bytes > this.#limits.maxSize) return this.#warnTooLarge(name, bytes)
-    const root = this.#ensureRoot()
+    const root = this.#ensureTrashDir()
     // The original is about to be removed, so its space is treated as free.
     const freed = lstatSync(root).dev === dev ? bytes : 0
     if (!(await this.#enqueue(() => this.#makeRoom(bytes, freed)))) return this.#warnNoRoomForCopy(name)
@@ -166,8 +166,8 @@ export class Trash implements BackupStore {
    * Makes room for a copy. Resolves to false if the copy alone would exceed the trash's half of the available space.
    */
   async #makeRoom(bytes: number, freed: number): Promise<boolean> {
-    const free = await this.#freeBytes()
-    const half = (this.#bytes + free + freed) / 2
+    const free = await this.#readFreeBytes()
+    const half = (this.#totalBytes + free + freed) / 2
     if (bytes > half) await this.#shrinkTo(half)
     else if (bytes > free) await this.#shrinkTo(half - bytes)
     return bytes <= half
@@ -177,10 +177,10 @@ export class Trash implements BackupStore {
   async #freeSpaceFor(bytes: number): Promise<boolean> {
     const { dir, journal } = this.#owner
     const places = await Promise.all([dir, dirname(journal)].map((path) => stat(path).catch(() => undefined)))
-    const free = await this.#freeBytes()
-    if (this.#bytes === 0 || places[0]?.dev !== places[1]?.dev || this.#bytes + free < bytes) return false
+    const free = await this.#readFreeBytes()
+    if (this.#totalBytes === 0 || places[0]?.dev !== places[1]?.dev || this.#totalBytes + free < bytes) return false
     // Evict at least one copy, because quotas and inode limits aren't reflected in the free space.
-    await this.#shrinkTo(this.#bytes - Math.max(1, bytes - free))
+    await this.#shrinkTo(this.#totalBytes - Math.max(1, bytes - free))
     return true
   }
 
@@ -190,17 +190,17 @@ export class Trash implements BackupStore {
     while (existsSync(trashPathFor(copy))) copy.time++
     mkdirSync(dirname(stem), { recursive: true, mode: 0o700 })
     renameSync(tempPath, trashPathFor(copy))
-    this.#add(copy)
-    await this.#trim(freed)
+    this.#trackCopy(copy)
+    await this.#enforceSizeLimits(freed)
   }
 
   /** Synchronous, so that concurrent copies create only one directory. */
-  #ensureRoot(): string {
+  #ensureTrashDir(): string {
     if (this.#root !== undefined && isTrustedDir(this.#root)) return this.#root
     if (this.#owner.journal === '') throw new Error('there is no home directory')
     const directory = dirname(this.#owner.journal)
     mkdirSync(directory, { recursive: true, mode: 0o700 })
-    const [root = join(directory, this.#prefix + randomBytes(12).toString('hex'))] = this.#findTrashDirs()
+    const [root = join(directory, this.#dirNamePrefix + randomBytes(12).toString('hex'))] = this.#findTrashDirs()
     mkdirSync(root, { recursive: true, mode: 0o700 })
     // The user has deleted the trash, so rescan to stop counting its copies.
     if (this.#root !== undefined) this.#sweep()
@@ -214,7 +214,7 @@ export class Trash implements BackupStore {
   #findTrashDirs(): string[] {
     const directory = dirname(this.#owner.journal)
     if (this.#owner.journal === '' || !existsSync(join(directory, sep))) return []
-    const names = readdirSync(directory).filter((name) => name.startsWith(this.#prefix))
+    const names = readdirSync(directory).filter((name) => name.startsWith(this.#dirNamePrefix))
     return names.map((name) => join(directory, name)).filter(isTrustedDir)
   }
 
@@ -227,24 +227,24 @@ export class Trash implements BackupStore {
       }
       this.#latestCopies.clear()
       this.#olderCopies.clear()
-      this.#bytes = 0
-      for (const copy of found.sort((a, b) => a.time - b.time)) this.#add(copy)
+      this.#totalBytes = 0
+      for (const copy of found.sort((a, b) => a.time - b.time)) this.#trackCopy(copy)
       for (const copy of found) if (Date.now() - copy.time > this.#limits.maxAgeMS) await this.#evict(copy)
-      await this.#trim()
+      await this.#enforceSizeLimits()
     }).catch((error: unknown) => this.#warnEvictionFailed(error))
   }
 
-  #add(copy: TrashedFile): void {
+  #trackCopy(copy: TrashedFile): void {
     const before = this.#latestCopies.get(copy.stem)
     if (before) this.#olderCopies.add(before)
     this.#latestCopies.delete(copy.stem)
     this.#latestCopies.set(copy.stem, copy)
-    this.#bytes += copy.bytes
+    this.#totalBytes += copy.bytes
   }
 
-  async #trim(freed = 0): Promise<void> {
-    if (this.#bytes === 0) return
-    const half = (this.#bytes + freed + (await this.#freeBytes())) / 2
+  async #enforceSizeLimits(freed = 0): Promise<void> {
+    if (this.#totalBytes === 0) return
+    const half = (this.#totalBytes + freed + (await this.#readFreeBytes())) / 2
     await this.#evictDownTo(this.#limits.maxSize, this.#olderCopies)
     await this.#evictDownTo(this.#limits.maxSize, this.#latestCopies.values())
     await this.#shrinkTo(half)
@@ -253,7 +253,7 @@ export class Trash implements BackupStore {
   /** Evicts copies to free disk space, and warns if that removes the last copy of any file. */
   async #shrinkTo(bytes: number): Promise<void> {
     await this.#evictDownTo(bytes, this.#olderCopies)
-    if (this.#bytes <= bytes) return
+    if (this.#totalBytes <= bytes) return
     const [first] = this.#latestCopies.keys()
     await this.#evictDownTo(bytes, this.#latestCopies.values())
     const detail = `the last copies of files such as ${JSON.stringify(basename(first ?? ''))} were removed`
@@ -261,7 +261,7 @@ export class Trash implements BackupStore {
   }
 
   /** Resolves to Infinity if the file system doesn't report its free space. */
-  async #freeBytes(): Promise<number> {
+  async #readFreeBytes(): Promise<number> {
     const stats = await statfs(dirname(this.#owner.journal)).catch(() => undefined)
     if (!stats?.blocks) return Infinity
     // The block count is in units of `frsize`, which older Node.js versions don't provide. On virtiofs, `bsize` is far
@@ -271,20 +271,20 @@ export class Trash implements BackupStore {
 
   async #evictDownTo(bytes: number, copies: Iterable<TrashedFile>): Promise<void> {
     for (const copy of copies) {
-      if (this.#bytes <= bytes) return
+      if (this.#totalBytes <= bytes) return
       await this.#evict(copy)
     }
   }
 
   async #evict(copy: TrashedFile): Promise<void> {
-    this.#bytes -= copy.bytes
+    this.#totalBytes -= copy.bytes
     await unlink(trashPathFor(copy))
       .catch(ignoreMissing)
       .catch((error: unknown) => this.#warnEvictionFailed(error))
     if (this.#olderCopies.delete(copy)) return
     this.#latestCopies.delete(copy.stem)
     let parent = dirname(copy.stem)
-    while (!basename(parent).startsWith(this.#prefix) && (await removeIfEmpty(parent))) parent = dirname(parent)
+    while (!basename(parent).startsWith(this.#dirNamePrefix) && (await removeIfEmpty(parent))) parent = dirname(parent)
   }
 
   #enqueue<T>(step: () => Promise<T>): Promise<T> {

@@ -65,8 +65,8 @@ export class WatchedTree {
   readonly singleFileName: string | undefined
   readonly followsLinks: boolean
   readonly #handlers: TreeHandlers
-  readonly #dirs = new Map<string, WatchedDir>()
-  #mountCheckCursor = this.#dirs.entries()
+  readonly #watchedDirs = new Map<string, WatchedDir>()
+  #mountCheckCursor = this.#watchedDirs.entries()
   /** Errors that have already been reported, so that the next scan doesn't report them again. */
   readonly #reportedErrors = new Set<string>()
   #closed = false
@@ -85,7 +85,7 @@ export class WatchedTree {
 
   /** Whether a name was a directory in the last scan. */
   hasDir(name: string): boolean {
-    return this.#dirs.has(name)
+    return this.#watchedDirs.has(name)
   }
 
   /**
@@ -102,7 +102,7 @@ export class WatchedTree {
 
   /** Recursively yields the names that have been seen below a directory. */
   *namesBelow(dir: string): Iterable<string> {
-    for (const name of this.#dirs.get(dir)?.names ?? []) {
+    for (const name of this.#watchedDirs.get(dir)?.names ?? []) {
       yield name
       yield* this.namesBelow(name)
     }
@@ -115,7 +115,7 @@ export class WatchedTree {
   async stat(name: string): Promise<Stats | undefined> {
     const path = join(this.realRoot, name)
     const own = (await this.#isReachable(name)) ? await lstat(path).catch(ignoreMissing) : undefined
-    const siblings = this.#dirs.get(parentOf(name))?.names
+    const siblings = this.#watchedDirs.get(parentOf(name))?.names
     if (own) siblings?.add(name)
     else siblings?.delete(name)
     if (!own?.isSymbolicLink() || !this.followsLinks) {
@@ -144,7 +144,7 @@ export class WatchedTree {
 
   /** Recreates the watchers for a directory and its subdirectories, and reports the files in them. */
   async scan(dir: string): Promise<void> {
-    this.#watch(dir)
+    this.#watchDir(dir)
     if (this.singleFileName !== undefined) return this.#handlers.onChange(this.singleFileName, 'possible')
     const entries = await readDirEntries(join(this.realRoot, dir)).catch((error: Error) => this.#reportOnce(dir, error))
     if (!entries) return
@@ -166,7 +166,7 @@ export class WatchedTree {
   async detectMounts(): Promise<void> {
     for (let count = 0; count < dirsPerMountCheck; count++) {
       const next = this.#mountCheckCursor.next()
-      if (next.done) return void (this.#mountCheckCursor = this.#dirs.entries())
+      if (next.done) return void (this.#mountCheckCursor = this.#watchedDirs.entries())
       const [name, { home }] = next.value
       const now = name === '' ? undefined : await stat(join(this.realRoot, name)).catch(() => undefined)
       if (now && (now.dev !== home?.device || now.ino !== home.inode)) this.#handlers.onChange(name, 'certain')
@@ -176,15 +176,15 @@ export class WatchedTree {
   /** Stops watching a directory and its subdirectories. */
   unwatch(dir: string): void {
     for (const name of [dir, ...this.namesBelow(dir)]) {
-      this.#dirs.get(name)?.watcher?.close()
-      this.#dirs.delete(name)
+      this.#watchedDirs.get(name)?.watcher?.close()
+      this.#watchedDirs.delete(name)
     }
   }
 
   /** Closes all watchers. Scans still work afterwards. */
   close(): void {
     this.#closed = true
-    for (const { watcher } of this.#dirs.values()) watcher?.close()
+    for (const { watcher } of this.#watchedDirs.values()) watcher?.close()
   }
 
   /**
@@ -192,13 +192,13 @@ export class WatchedTree {
    * watched yet.
    */
   async #isReachable(name: string): Promise<boolean> {
-    if (this.#dirs.has(parentOf(name))) return true
+    if (this.#watchedDirs.has(parentOf(name))) return true
     const parent = join(this.realRoot, parentOf(name))
     return (await realpath(parent).catch(ignoreMissing)) === parent
   }
 
-  #watch(dir: string): void {
-    const { watcher: old, names = new Set<string>() } = this.#dirs.get(dir) ?? {}
+  #watchDir(dir: string): void {
+    const { watcher: old, names = new Set<string>() } = this.#watchedDirs.get(dir) ?? {}
     const home = identifyParentDir(this.realRoot, `${dir}/`)
     let watcher: FSWatcher | undefined
     try {
@@ -208,8 +208,8 @@ export class WatchedTree {
     }
     watcher?.on('error', () => this.#handlers.onChange(dir, 'certain'))
     old?.close()
-    this.#dirs.set(dir, { watcher, home, names })
-    if (dir !== '') this.#dirs.get(parentOf(dir))?.names.add(dir)
+    this.#watchedDirs.set(dir, { watcher, home, names })
+    if (dir !== '') this.#watchedDirs.get(parentOf(dir))?.names.add(dir)
   }
 
   #handleEvent(dir: string, type: string, entry: string | null): void {

@@ -37,7 +37,7 @@ export class Backpressure {
 
   /** Call this after a write. If it returns false, the writer should wait for the `drain` notice. */
   hasRoom(sender: Sender | undefined): boolean {
-    if (sender === undefined || sender.broadcast.pendingBytes < this.#budget(sender)) return true
+    if (sender === undefined || sender.broadcast.pendingBytes < this.#getSendBudget(sender)) return true
     this.#isSaturated = true
     this.throttledWrites++
     return false
@@ -45,12 +45,12 @@ export class Backpressure {
 
   /** Emits the `drain` notice once the backlog has dropped below half of the send budget. */
   tick(sender: Sender): void {
-    if (!this.#isSaturated || sender.broadcast.pendingBytes * 2 >= this.#budget(sender)) return
+    if (!this.#isSaturated || sender.broadcast.pendingBytes * 2 >= this.#getSendBudget(sender)) return
     this.#isSaturated = false
     this.#effects.notify({ kind: 'drain' })
   }
 
-  #budget({ flow }: Sender): number {
+  #getSendBudget({ flow }: Sender): number {
     return flow.backlogBudget(this.#config.sendBudgetBytes)
   }
 }

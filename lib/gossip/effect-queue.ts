@@ -43,32 +43,32 @@ export class EffectQueue {
     const sent = this.sent[kind]
     sent.messages++
     sent.bytes += bytes
-    this.#collected.sends.push({ to, via, parts, isRepair: kind === 'repair' })
+    this.#pendingEffects.sends.push({ to, via, parts, isRepair: kind === 'repair' })
     return bytes
   }
 
   notify(notice: Notice): void {
-    if (this.slices.isIdle) return this.#add(notice)
+    if (this.slices.isIdle) return this.#addNotice(notice)
     const peer = 'peer' in notice ? notice.peer : undefined
     const mustWait = peer === undefined ? globallyOrderedNotices.has(notice.kind) : this.slices.has(peer)
-    if (mustWait) this.slices.add(() => this.#add(notice), peer)
-    else this.#add(notice)
+    if (mustWait) this.slices.add(() => this.#addNotice(notice), peer)
+    else this.#addNotice(notice)
   }
 
   /** Reports a peer's keys as deleted. `keys` comes from `KeyLog.walkKeys`, and is iterated later, in slices. */
   notifyDeleted(peer: string, keys: Iterable<string | undefined>): void {
-    this.slices.add(this.#addDeleted(peer, keys), peer)
+    this.slices.add(this.#addDeleteNotices(peer, keys), peer)
   }
 
-  *#addDeleted(peer: string, keys: Iterable<string | undefined>): Steps {
+  *#addDeleteNotices(peer: string, keys: Iterable<string | undefined>): Steps {
     for (const key of keys) {
-      if (key !== undefined && !isTableKey(key)) this.#add({ kind: 'delete', peer, key })
+      if (key !== undefined && !isTableKey(key)) this.#addNotice({ kind: 'delete', peer, key })
       yield
     }
   }
 
-  #add(notice: Notice): void {
-    this.#collected.notices.push(notice)
+  #addNotice(notice: Notice): void {
+    this.#pendingEffects.notices.push(notice)
   }
 
   /** Counts and reports a message that was dropped. */
@@ -78,11 +78,11 @@ export class EffectQueue {
   }
 
   link(names: readonly string[]): void {
-    this.#collected.links = names
+    this.#pendingEffects.links = names
   }
 
   drop(name: string): void {
-    this.#collected.drops.push(name)
+    this.#pendingEffects.drops.push(name)
   }
 
   get isEmpty(): boolean {
@@ -95,7 +95,7 @@ export class EffectQueue {
     return effects
   }
 
-  get #collected(): Effects {
+  get #pendingEffects(): Effects {
     return (this.#effects ??= { sends: [], notices: [], links: undefined, drops: [] })
   }
 }

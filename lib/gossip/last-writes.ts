@@ -70,14 +70,14 @@ export class LastWrites {
    * Whether a member has the last write that isn't saved to disk. A member that left after the write is assumed to have
    * it, because a leaving member sends no receipt.
    */
-  areReceivedBy({ replication, liveness, state }: Member): boolean {
+  hasReachedMember({ replication, liveness, state }: Member): boolean {
     if (replication.ackedVersion >= this.#unsavedVersion) return true
     return state === 'left' && liveness.stoppedAt >= this.#unsavedAt
   }
 
   /** Keeps a member's receipt in effect after the member is forgotten. */
   onMemberForgotten(member: Member): void {
-    if (!this.areReceivedBy(member)) return
+    if (!this.hasReachedMember(member)) return
     if (this.#losableVersion === this.#unsavedVersion) this.#losableVersion = 0
     this.#unsavedVersion = 0
   }

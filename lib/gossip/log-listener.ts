@@ -11,13 +11,13 @@ import type { LogRecords } from './tables/log-records.js'
 
 /** Routes the changes in every log: to the application as notices, or to the component that they concern. */
 export class LogListener implements KeyLogListener {
-  readonly #run: Readonly<RunState>
+  readonly #runState: Readonly<RunState>
   readonly #effects: EffectQueue
   readonly #records: LogRecords
   readonly #deliveredEvents: DeliveredEvents
 
   constructor(run: RunState, effects: EffectQueue, records: LogRecords, deliveredEvents: DeliveredEvents) {
-    this.#run = run
+    this.#runState = run
     this.#effects = effects
     this.#records = records
     this.#deliveredEvents = deliveredEvents
@@ -36,8 +36,8 @@ export class LogListener implements KeyLogListener {
   /** Applies a key that the protocol uses. Returns true if no other layer needs to see it. */
   #consumeProtocolKey(log: KeyLog, entry: Entry): boolean {
     if (entry.key === capabilitiesKey) {
-      const owner = this.#run.member(log.name)
-      if (owner?.log === log) this.#run.running?.memberList.setCapabilities(owner, copyValue(entry))
+      const owner = this.#runState.member(log.name)
+      if (owner?.log === log) this.#runState.running?.memberList.setCapabilities(owner, copyValue(entry))
     } else if (entry.key === formerIncarnationsKey) {
       const delivered = this.#deliveredEvents.latestSequence(log.name, decodeIncarnations(viewValue(entry)))
       log.deliveredSequence = Math.max(log.deliveredSequence, delivered)
@@ -56,21 +56,21 @@ export class LogListener implements KeyLogListener {
   }
 
   omitted(log: KeyLog, omission: Omission, cause: OmissionCause): void {
-    this.#run.running?.omissions.onOmitted(log.name, omission, cause, this.#run.now)
+    this.#runState.running?.omissions.onOmitted(log.name, omission, cause, this.#runState.now)
   }
 
   // ---- table records
 
   tableRecord(log: KeyLog, record: Entry): void {
-    const { running, leaving, now } = this.#run
-    if (leaving !== undefined && log !== running?.memberList.self.log) return
+    const { running, leaveProtocol, now } = this.#runState
+    if (leaveProtocol !== undefined && log !== running?.memberList.self.log) return
     running?.tables.onRecordLogged(log, now)
     this.#records.mergeEntry(log, record, now)
   }
 
   tableRecordMissed(log: KeyLog): void {
-    const owner = this.#run.member(log.name)
-    if (owner !== undefined) this.#run.running?.tables.onRecordMissed(owner)
+    const owner = this.#runState.member(log.name)
+    if (owner !== undefined) this.#runState.running?.tables.onRecordMissed(owner)
   }
 
   // ---- events
@@ -78,7 +78,7 @@ export class LogListener implements KeyLogListener {
   event(log: KeyLog, entry: Entry): void {
     log.lastAppVersion = entry.version
     if (entry.version <= log.discoveryVersion && !entry.isForNewcomers) {
-      const run = this.#run
+      const run = this.#runState
       const isOlder = run.getStartTime(log.name, run.now) < run.startedAt
       if (isOlder && run.member(log.name)?.capabilities?.additions.has('newcomers') === true) return
     }
@@ -95,16 +95,16 @@ export class LogListener implements KeyLogListener {
    * start time in the future means that a clock is wrong.
    */
   #expectEventsIfStartedLater(log: KeyLog): void {
-    const { running, startedAt, now } = this.#run
-    const start = this.#run.getStartTime(log.name, now)
+    const { running, startedAt, now } = this.#runState
+    const start = this.#runState.getStartTime(log.name, now)
     if (running?.joining.hasEverJoined === true && start > startedAt && start <= now) log.expectEventsAfter(0)
   }
 
   // ---- membership
 
   peerEntry(log: KeyLog, entry: Entry): void {
-    const { running, now } = this.#run
-    const member = this.#run.member(log.name)
+    const { running, now } = this.#runState
+    const member = this.#runState.member(log.name)
     if (running === undefined || member?.log !== log) return
     if (entry.kind !== Kind.set) return running.liveness.onMembershipEntry(member, entry, now)
     running.memberList.introduce(member, copyValue(entry))

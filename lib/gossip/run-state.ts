@@ -1,5 +1,5 @@
 import type { Components } from './components.js'
-import type { Leaving } from './joining/leaving.js'
+import type { LeaveProtocol } from './joining/leaving.js'
 import type { Member } from './membership/member.js'
 import { startTimeKey, startTimeTtlMs } from './state/start-key.js'
 
@@ -7,7 +7,7 @@ import { startTimeKey, startTimeTtlMs } from './state/start-key.js'
 export class RunState {
   running: Components | undefined
   /** Set from when the leave message is written until the peer has stopped. */
-  leaving: Leaving | undefined
+  leaveProtocol: LeaveProtocol | undefined
   startedAt = 0
   /** The time of the latest call, for callbacks that are not passed the time. */
   now = 0

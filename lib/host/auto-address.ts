@@ -1,4 +1,4 @@
-import { refTimers } from '../common/async/timers.js'
+import { createRefTimers } from '../common/async/timers.js'
 import { raceTimeout } from '../common/async/wait.js'
 import { onSeedHint, type SeedHint } from '../common/seed-hints.js'
 import { errorCodeOf } from '../common/thrown.js'
@@ -19,7 +19,7 @@ const retryDelayMs = 1_000
 /** Maximum number of hostnames to look up, and of routes to try, in one attempt. */
 const maxCandidates = 16
 /** Link-local addresses are unreachable from some or all other machines. */
-const linkLocal = /^(?:169\.254\.|fe[89ab].:)/
+const linkLocalPattern = /^(?:169\.254\.|fe[89ab].:)/
 
 /** The dependencies of {@link findOwnAddress}. */
 export interface OwnAddressDeps {
@@ -43,7 +43,8 @@ export interface OwnAddressDeps {
 export async function findOwnAddress(deps: OwnAddressDeps): Promise<string> {
   const { seeds, clock, bind, local = localAddresses } = deps
   if (ipFamily(bind) !== 0 && !isUnspecified(bind)) return bind
-  const isUsable = (host: string): boolean => !linkLocal.test(host) && (bind !== '0.0.0.0' || ipFamily(host) === 4)
+  const isUsable = (host: string): boolean =>
+    !linkLocalPattern.test(host) && (bind !== '0.0.0.0' || ipFamily(host) === 4)
   const giveUpAt = clock.now() + (seeds.hasFunction || seeds.all().length > 0 ? detectionTimeoutMs : 0)
   for (;;) {
     const resolved: ResolvedSeeds = { addresses: [], source: undefined, problem: undefined }
@@ -124,7 +125,7 @@ async function chooseAddress(
   for (const family of [4, 6]) {
     for (const target of targets.filter(({ host }) => ipFamily(host) === family).slice(0, maxCandidates)) {
       const source = await local.sourceAddressFor(target)
-      if (source !== undefined && !linkLocal.test(source)) return source
+      if (source !== undefined && !linkLocalPattern.test(source)) return source
     }
   }
   const external = own.filter((host) => !isLoopback(host))
@@ -134,7 +135,7 @@ async function chooseAddress(
 /** Waits up to `ms` for `done`. Returns false on timeout. */
 async function waitFor({ clock, signal }: OwnAddressDeps, ms: number, done: Promise<void>): Promise<boolean> {
   // No socket is open yet, and the clock's timers don't keep the process alive.
-  const timers = clock === systemClock ? refTimers(clock) : clock
+  const timers = clock === systemClock ? createRefTimers(clock) : clock
   const isDone = await raceTimeout(
     timers,
     ms,

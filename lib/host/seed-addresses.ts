@@ -74,7 +74,7 @@ export class SeedAddresses {
   }
 
   /** Returns all seeds except those that lead to the peer `name`. */
-  excluding(name: string): string[] {
+  allExceptOwn(name: string): string[] {
     return [...this.#addresses].filter((address) => !this.isOwn(address, name))
   }
 

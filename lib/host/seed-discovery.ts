@@ -71,7 +71,7 @@ export class SeedDiscovery {
   start(name: string, knownPeers: readonly string[]): void {
     const { gossip, transport, clock } = this.#deps
     const seeds = this.#seeds
-    for (const seed of new Set([...seeds.excluding(name), ...knownPeers]))
+    for (const seed of new Set([...seeds.allExceptOwn(name), ...knownPeers]))
       gossip.seeds.add(seed, seeds.isInitial(seed) ? 'given' : 'added')
     const busy = { names: false, function: false }
     const setBusy = (kind: keyof typeof busy, isBusy: boolean): void => {
@@ -92,7 +92,7 @@ export class SeedDiscovery {
       setBusy: (isBusy) => setBusy('names', isBusy),
       onAddresses,
     })
-    for (const seed of seeds.excluding(name)) this.#lookups.watch(seed)
+    for (const seed of seeds.allExceptOwn(name)) this.#lookups.watch(seed)
     if (!seeds.hasFunction) return
     this.#poller = new SeedFunctionPoller({
       name,
@@ -116,9 +116,9 @@ export class SeedDiscovery {
   }
 
   /** Stops making new lookups and calls. Pending results are still used. */
-  finish(): void {
-    this.#lookups?.finish()
-    this.#poller?.finish()
+  stopPolling(): void {
+    this.#lookups?.stopPolling()
+    this.#poller?.stopPolling()
   }
 
   stop(): void {
@@ -129,7 +129,7 @@ export class SeedDiscovery {
 
   /** Addresses to join through, including those from the seed function but excluding this peer's own. */
   addresses(): string[] {
-    return [...new Set([...this.#seeds.excluding(this.#deps.gossip.view.name), ...(this.#poller?.addresses ?? [])])]
+    return [...new Set([...this.#seeds.allExceptOwn(this.#deps.gossip.view.name), ...(this.#poller?.addresses ?? [])])]
   }
 
   /** Returns the addresses that a seed's hostname resolves to, or else the seed itself. */

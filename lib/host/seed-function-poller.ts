@@ -14,7 +14,7 @@ const timeoutIntervals = 6
  */
 const minUnlistedCalls = 3
 /** The duration of a process's lease in a queue. A killed predecessor with the same address stays listed this long. */
-const leaseMs = 10_000
+const queueLeaseMs = 10_000
 
 /** Dependencies of {@link SeedFunctionPoller}. */
 export interface SeedFunctionPollerDeps {
@@ -42,17 +42,17 @@ export class SeedFunctionPoller {
   isStopping = false
   readonly #deps: SeedFunctionPollerDeps
   /** The in-flight call to the seed function, with the number of polling intervals that it has been pending. */
-  #call: { elapsedIntervals: number; isOutdated: boolean } | undefined
+  #pendingCall: { elapsedIntervals: number; isOutdated: boolean } | undefined
   /** The number of consecutive calls in which the queue didn't list this peer. */
   #unlistedCalls = 0
   /** When the queue started listing this peer's name more than once. */
   #duplicateSince = Infinity
   #hasFailed = false
-  #hasListed = false
-  #isFinishing = false
+  #hasSucceeded = false
+  #isPollingStopped = false
   /** The delay before the next retry, used until the first call succeeds. */
   #retryDelayMs = initialRetryDelayMs
-  #stopListening: (() => void) | undefined
+  #unsubscribeHints: (() => void) | undefined
   #cancelRetry: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
@@ -62,67 +62,68 @@ export class SeedFunctionPoller {
 
   start(): void {
     this.#cancelTimer = this.#deps.clock.after(seedPollIntervalMs, () => this.start())
-    if (this.#call !== undefined && ++this.#call.elapsedIntervals < timeoutIntervals) return
-    const isOverdue = this.#call !== undefined
+    if (this.#pendingCall !== undefined && ++this.#pendingCall.elapsedIntervals < timeoutIntervals) return
+    const isOverdue = this.#pendingCall !== undefined
     void this.#poll()
-    if (isOverdue) this.#fail(new Error(`no result within ${(timeoutIntervals * seedPollIntervalMs) / 1_000} s`))
+    if (isOverdue)
+      this.#handleFailure(new Error(`no result within ${(timeoutIntervals * seedPollIntervalMs) / 1_000} s`))
   }
 
   /** Calls the function immediately, or as soon as the in-flight call has finished. */
   refresh(): void {
-    if (this.#isFinishing) return
-    if (this.#call === undefined) void this.#poll()
-    else this.#call.isOutdated = true
+    if (this.#isPollingStopped) return
+    if (this.#pendingCall === undefined) void this.#poll()
+    else this.#pendingCall.isOutdated = true
   }
 
   /** Stops making new calls. The result of a pending call is still used. */
-  finish(): void {
-    this.#isFinishing = this.isStopping = true
-    this.#stopListening?.()
+  stopPolling(): void {
+    this.#isPollingStopped = this.isStopping = true
+    this.#unsubscribeHints?.()
     this.#cancelTimer?.()
     this.#cancelRetry?.()
-    if (this.#call === undefined) this.#deps.setBusy(false)
+    if (this.#pendingCall === undefined) this.#deps.setBusy(false)
   }
 
   stop(): void {
-    this.#call = undefined
-    this.finish()
+    this.#pendingCall = undefined
+    this.stopPolling()
   }
 
   async #poll(): Promise<void> {
     const { name, seeds, clock } = this.#deps
-    const call = (this.#call = { elapsedIntervals: 0, isOutdated: false })
+    const call = (this.#pendingCall = { elapsedIntervals: 0, isOutdated: false })
     this.#cancelRetry?.()
-    this.#deps.setBusy(!this.#hasListed)
+    this.#deps.setBusy(!this.#hasSucceeded)
     const hints: SeedHint[] = []
-    this.#stopListening?.()
-    this.#stopListening = onSeedHint((hint) => hints.push(hint))
+    this.#unsubscribeHints?.()
+    this.#unsubscribeHints = onSeedHint((hint) => hints.push(hint))
     const calledAt = clock.now()
     const outcome = await seeds.callFunction().catch((error: unknown) => ({ error }))
-    if (this.#call !== call) return
-    this.#stopListening()
-    this.#call = undefined
-    this.#hasListed ||= Array.isArray(outcome)
-    this.#deps.setBusy(!this.#hasListed && !this.#isFinishing)
+    if (this.#pendingCall !== call) return
+    this.#unsubscribeHints()
+    this.#pendingCall = undefined
+    this.#hasSucceeded ||= Array.isArray(outcome)
+    this.#deps.setBusy(!this.#hasSucceeded && !this.#isPollingStopped)
     if (call.isOutdated) this.refresh()
-    else if (!this.#hasListed && !this.#isFinishing && this.#retryDelayMs < seedPollIntervalMs / 2) {
+    else if (!this.#hasSucceeded && !this.#isPollingStopped && this.#retryDelayMs < seedPollIntervalMs / 2) {
       this.#cancelRetry = clock.after(this.#retryDelayMs, () => this.refresh())
       this.#retryDelayMs *= 2
     }
-    if (!Array.isArray(outcome)) return this.#fail(outcome.error)
+    if (!Array.isArray(outcome)) return this.#handleFailure(outcome.error)
     this.#hasFailed = false
     const isUnlisted = hints.length > 0 && ![outcome, ...hints.map(({ peers }) => peers)].flat().includes(name)
     this.#unlistedCalls = isUnlisted ? this.#unlistedCalls + 1 : 0
     const isDuplicate = hints.some(({ peers }) => peers.indexOf(name) !== peers.lastIndexOf(name))
     this.#duplicateSince = isDuplicate ? Math.min(this.#duplicateSince, clock.now()) : Infinity
     if (this.#unlistedCalls >= minUnlistedCalls) this.result = 'unlisted'
-    else if (calledAt > this.#duplicateSince + leaseMs) this.result = 'shared'
+    else if (calledAt > this.#duplicateSince + queueLeaseMs) this.result = 'shared'
     else this.result = outcome.length + hints.length > 0 ? 'addresses' : 'empty'
     this.addresses = outcome.filter((address) => !seeds.isOwn(address, name))
     return this.#deps.onAddresses(this.addresses)
   }
 
-  #fail(cause: unknown): void {
+  #handleFailure(cause: unknown): void {
     if (this.isStopping) return
     this.result = 'failed'
     this.#unlistedCalls = 0

@@ -39,14 +39,14 @@ export interface SeedLookupDeps {
 export class SeedLookups {
   readonly #deps: SeedLookupDeps
   /** Seeds with a look-up in progress. */
-  readonly #pending = new Set<string>()
+  readonly #pendingSeeds = new Set<string>()
   /** The latest addresses of each seed that has resolved at least once. */
-  readonly #resolved = new Map<string, readonly string[]>()
+  readonly #resolvedSeeds = new Map<string, readonly string[]>()
   /** Seeds that have never resolved, each with a function that cancels its next retry. */
-  readonly #unresolved = new Map<string, (() => void) | undefined>()
+  readonly #unresolvedSeeds = new Map<string, (() => void) | undefined>()
   #cancelTimer: (() => void) | undefined
   #sinceFullPollMs = 0
-  #isFinishing = false
+  #isPollingStopped = false
   #isStopped = false
 
   constructor(deps: SeedLookupDeps) {
@@ -57,14 +57,14 @@ export class SeedLookups {
   watch(seed: string): void {
     const { seeds, transport, clock } = this.#deps
     const target = seeds.hostNameTarget(seed)
-    if (target === undefined || transport.addressesOf === undefined || this.#isFinishing) return
+    if (target === undefined || transport.addressesOf === undefined || this.#isPollingStopped) return
     this.#cancelTimer ??= clock.after(fastPollIntervalMs, () => this.#poll())
-    if (!this.#pending.has(seed) && !this.#deps.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
+    if (!this.#pendingSeeds.has(seed) && !this.#deps.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
   /** Returns the latest addresses of a seed's hostname, or undefined if the seed isn't being looked up. */
   addressesOf(seed: string): readonly string[] | undefined {
-    return this.#resolved.get(seed) ?? (this.#unresolved.has(seed) ? [] : undefined)
+    return this.#resolvedSeeds.get(seed) ?? (this.#unresolvedSeeds.has(seed) ? [] : undefined)
   }
 
   #poll(): void {
@@ -72,36 +72,36 @@ export class SeedLookups {
     this.#cancelTimer = clock.after(fastPollIntervalMs, () => this.#poll())
     this.#sinceFullPollMs = (this.#sinceFullPollMs + fastPollIntervalMs) % seedPollIntervalMs
     const isAlive = (address: string): boolean => this.#deps.isJoined(address) || seeds.isOwn(address, name)
-    for (const seed of seeds.excluding(name)) {
-      if (this.#sinceFullPollMs === 0 || this.#resolved.get(seed)?.some(isAlive) !== true) this.watch(seed)
+    for (const seed of seeds.allExceptOwn(name)) {
+      if (this.#sinceFullPollMs === 0 || this.#resolvedSeeds.get(seed)?.some(isAlive) !== true) this.watch(seed)
     }
   }
 
   /** Stops making new lookups. The results of pending lookups are still used. */
-  finish(): void {
-    this.#isFinishing = true
+  stopPolling(): void {
+    this.#isPollingStopped = true
     this.#cancelTimer?.()
-    for (const cancel of this.#unresolved.values()) cancel?.()
+    for (const cancel of this.#unresolvedSeeds.values()) cancel?.()
     this.#reportBusy()
   }
 
   stop(): void {
     this.#isStopped = true
-    this.finish()
+    this.stopPolling()
   }
 
   #reportBusy(): void {
-    const isAwaited = (seed: string): boolean => !this.#isFinishing || this.#pending.has(seed)
-    if (!this.#isStopped) this.#deps.setBusy([...this.#unresolved.keys()].some(isAwaited))
+    const isAwaited = (seed: string): boolean => !this.#isPollingStopped || this.#pendingSeeds.has(seed)
+    if (!this.#isStopped) this.#deps.setBusy([...this.#unresolvedSeeds.keys()].some(isAwaited))
   }
 
   /** @param retryDelayMs the delay before a retry, if this lookup fails and the hostname has never resolved */
   async #lookUp(seed: string, host: string, port: number, retryDelayMs = initialRetryDelayMs): Promise<void> {
     const { name, seeds, transport, clock } = this.#deps
     let addresses: string[] | undefined
-    const isFirst = !this.#resolved.has(seed) && !this.#unresolved.has(seed)
-    if (isFirst) this.#unresolved.set(seed, undefined)
-    this.#pending.add(seed)
+    const isFirst = !this.#resolvedSeeds.has(seed) && !this.#unresolvedSeeds.has(seed)
+    if (isFirst) this.#unresolvedSeeds.set(seed, undefined)
+    this.#pendingSeeds.add(seed)
     this.#reportBusy()
     try {
       const hosts = (await transport.addressesOf?.(host)) ?? []
@@ -109,17 +109,17 @@ export class SeedLookups {
     } catch (error) {
       log('%s cannot look up %s: %s', name, host, error)
     }
-    this.#pending.delete(seed)
+    this.#pendingSeeds.delete(seed)
     if (addresses?.length) {
-      this.#resolved.set(seed, addresses)
-      this.#unresolved.delete(seed)
+      this.#resolvedSeeds.set(seed, addresses)
+      this.#unresolvedSeeds.delete(seed)
     } else if (
       (isFirst || retryDelayMs > initialRetryDelayMs) &&
       retryDelayMs < seedPollIntervalMs / 2 &&
-      !this.#isFinishing
+      !this.#isPollingStopped
     ) {
       const retry = (): void => void this.#lookUp(seed, host, port, 2 * retryDelayMs)
-      this.#unresolved.set(seed, clock.after(retryDelayMs, retry))
+      this.#unresolvedSeeds.set(seed, clock.after(retryDelayMs, retry))
     }
     this.#reportBusy()
     if (addresses === undefined) return

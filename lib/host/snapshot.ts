@@ -18,7 +18,7 @@ export interface SnapshotContent {
 /** Writes are delayed this long, so that several changes are saved together. */
 const writeDelayMs = 1_000
 /** Maximum number of peers to store. More would slow down rejoining. */
-const maxPeers = 64
+const maxStoredPeers = 64
 
 /** Stores a {@link SnapshotContent} in a file. A corrupt file is treated as missing. */
 export class Snapshot {
@@ -33,7 +33,7 @@ export class Snapshot {
     this.#path = path
     const text = (): string => {
       const { incarnation, peers } = current()
-      return JSON.stringify({ ...currentFormat('snapshot'), incarnation, peers: peers.slice(0, maxPeers) })
+      return JSON.stringify({ ...currentFormat('snapshot'), incarnation, peers: peers.slice(0, maxStoredPeers) })
     }
     this.#file = new StoredFile({ kind: 'snapshot', path, text, onError, clock })
   }
@@ -60,7 +60,7 @@ export class Snapshot {
       return empty
     }
     checkFormat('snapshot', this.#path, content)
-    return parse(content) ?? empty
+    return parseSnapshot(content) ?? empty
   }
 
   /** Schedules a write after a change. */
@@ -79,10 +79,10 @@ export class Snapshot {
   }
 }
 
-function parse(content: unknown): SnapshotContent | undefined {
+function parseSnapshot(content: unknown): SnapshotContent | undefined {
   const { incarnation, peers } = (content ?? {}) as Partial<Record<keyof SnapshotContent, unknown>>
   if (!Number.isSafeInteger(incarnation) || !Array.isArray(peers)) return undefined
-  return { incarnation: incarnation as number, peers: peers.filter(isAddress).slice(0, maxPeers) }
+  return { incarnation: incarnation as number, peers: peers.filter(isAddress).slice(0, maxStoredPeers) }
 }
 
 function isAddress(value: unknown): value is string {

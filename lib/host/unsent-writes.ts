@@ -11,7 +11,7 @@ export class UnsentWrites {
    * For each peer, a function that checks whether the latest message with tracked writes is still queued in the
    * transport.
    */
-  readonly #waiting = new Map<string, () => boolean>()
+  readonly #isQueuedByPeer = new Map<string, () => boolean>()
   /** The version up to which the local log has been passed to the transport. */
   #sentVersion = 0
 
@@ -32,12 +32,12 @@ export class UnsentWrites {
     this.#prune()
     for (const { to, via } of sends) {
       const isQueued = this.#transport.unsent?.(to, via)
-      if (isQueued !== undefined) this.#waiting.set(to, isQueued)
+      if (isQueued !== undefined) this.#isQueuedByPeer.set(to, isQueued)
     }
   }
 
   removePeer(peer: string): void {
-    this.#waiting.delete(peer)
+    this.#isQueuedByPeer.delete(peer)
   }
 
   /** Returns a function that checks whether any write made so far is still unsent. Later writes are ignored. */
@@ -47,7 +47,7 @@ export class UnsentWrites {
     return () => {
       // Versions restart with each incarnation, so the latest version may now be lower than the marked one.
       if (this.#sentVersion < Math.min(version, this.#latestVersion())) return true
-      waiting ??= this.#stillWaiting()
+      waiting ??= this.#pendingQueueChecks()
       return waiting.some((isQueued) => isQueued())
     }
   }
@@ -58,19 +58,19 @@ export class UnsentWrites {
    */
   markForExit(): (isLogSent: boolean) => boolean {
     this.#prune()
-    const waiting = [...this.#waiting]
+    const waiting = [...this.#isQueuedByPeer]
     const isPending = this.#sentVersion < this.#latestVersion()
     return (isLogSent) =>
       (isPending && !isLogSent) || waiting.some(([peer, isQueued]) => isQueued() || this.#transport.backlog(peer) > 0)
   }
 
-  #stillWaiting(): (() => boolean)[] {
+  #pendingQueueChecks(): (() => boolean)[] {
     this.#prune()
-    return [...this.#waiting.values()]
+    return [...this.#isQueuedByPeer.values()]
   }
 
   #prune(): void {
-    for (const [peer, isQueued] of this.#waiting) {
+    for (const [peer, isQueued] of this.#isQueuedByPeer) {
       const state = isQueued() ? this.#view.peer(peer)?.state : undefined
       if (state !== 'alive' && state !== 'suspect') this.removePeer(peer)
     }

@@ -18,13 +18,13 @@ function matchesETag(list: string, tag: string | undefined): boolean {
  * @throws HTTPError 412 if a precondition fails
  */
 export function checkConditions(exchange: Exchange, tag: string | undefined): 'unchanged' | undefined {
-  const expected = exchange.header('if-match')
-  const known = exchange.header('if-none-match')
+  const ifMatch = exchange.header('if-match')
+  const ifNoneMatch = exchange.header('if-none-match')
   const rule = tag === undefined ? 'the key does not exist' : `the key has the ETag ${tag}`
-  if (expected !== undefined && !matchesETag(expected, tag)) {
-    throw new HTTPError(412, 'ERR_VALUE', `if-match failed: ${rule}, got ${expected.slice(0, 100)}`)
+  if (ifMatch !== undefined && !matchesETag(ifMatch, tag)) {
+    throw new HTTPError(412, 'ERR_VALUE', `if-match failed: ${rule}, got ${ifMatch.slice(0, 100)}`)
   }
-  if (known === undefined || !matchesETag(known, tag)) return undefined
+  if (ifNoneMatch === undefined || !matchesETag(ifNoneMatch, tag)) return undefined
   if (exchange.request.method === 'GET' || exchange.request.method === 'HEAD') return 'unchanged'
-  throw new HTTPError(412, 'ERR_VALUE', `if-none-match failed: ${rule}, got ${known.slice(0, 100)}`)
+  throw new HTTPError(412, 'ERR_VALUE', `if-none-match failed: ${rule}, got ${ifNoneMatch.slice(0, 100)}`)
 }

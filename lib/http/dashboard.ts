@@ -61,18 +61,21 @@ export class Dashboard {
   }
 
   /** Responds with the HTML page. */
-  sendPage(exchange: Exchange): void {
-    this.#send(exchange, 'index.html', { 'content-security-policy': securityPolicy, vary: 'accept, accept-encoding' })
+  sendHTML(exchange: Exchange): void {
+    this.#sendFile(exchange, 'index.html', {
+      'content-security-policy': securityPolicy,
+      vary: 'accept, accept-encoding',
+    })
   }
 
   /** Responds with one of the dashboard's scripts, stylesheets or images. Returns false if there is no such file. */
   file(exchange: Exchange, name: string): boolean {
     // File names include a content hash, so clients can cache them indefinitely.
     const cacheHeaders = { 'cache-control': 'public, max-age=31536000, immutable', vary: 'accept-encoding' }
-    return name !== 'index.html' && this.#send(exchange, name, cacheHeaders)
+    return name !== 'index.html' && this.#sendFile(exchange, name, cacheHeaders)
   }
 
-  #send({ request, response }: Exchange, name: string, headers: Readonly<Record<string, string>>): boolean {
+  #sendFile({ request, response }: Exchange, name: string, headers: Readonly<Record<string, string>>): boolean {
     const file = this.#files.get(name)
     if (!file) return false
     const acceptsGzip = /\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))/.test(

@@ -52,7 +52,7 @@ function hasQueryFlag(exchange: Exchange, name: string): boolean {
 }
 
 /** Stores a task in the queue and responds with its token. The token remains valid after this peer shuts down. */
-export async function enqueue(work: Dispatcher, exchange: Exchange, name: string, input: unknown): Promise<void> {
+export async function enqueueTask(work: Dispatcher, exchange: Exchange, name: string, input: unknown): Promise<void> {
   const token = await work.enqueue(name, input, parseEnqueueOptions(exchange))
   const headers = { location: `${exchange.root}/jobs/${token}`, 'preference-applied': 'respond-async' }
   exchange.json(202, { token, done: false, durable: true }, headers)
@@ -82,7 +82,7 @@ export async function sendOutcome(work: Dispatcher, exchange: Exchange, token: s
 }
 
 /** Cancels a job, or deletes a dead letter. */
-export async function discard(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
+export async function discardJob(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
   if (await work.cancel(token)) return exchange.empty(204)
   const why = 'this job has finished, is unknown, or is waiting in RabbitMQ, which cannot cancel it'
   throw new HTTPError(404, 'ERR_KEY', why)

@@ -63,8 +63,14 @@ export function toHTTPError(error: unknown): HTTPError {
     return new HTTPError(500, 'ERR_INTERNAL', "internal error; see this peer's log")
   }
   const { code } = error
-  const status = statusOf(error)
-  return new HTTPError(status, code, clientMessage(error), headersOf(status, error as CallDetails), detailsOf(error))
+  const status = getErrorStatus(error)
+  return new HTTPError(
+    status,
+    code,
+    getClientMessage(error),
+    getRetryHeaders(status, error as CallDetails),
+    getErrorDetails(error),
+  )
 }
 
 /**
@@ -77,7 +83,7 @@ export function toNonRetryableError(error: unknown): HTTPError {
   return new HTTPError(502, httpError.code, httpError.message, {}, { ...httpError.details, maybeExecuted: true })
 }
 
-function statusOf(error: TelepathineError & CallDetails): number {
+function getErrorStatus(error: TelepathineError & CallDetails): number {
   if (isInvalidInput(error)) return 422
   // If the queue didn't respond to a write, it may still have stored it, unless the error says otherwise.
   const { code, maybeExecuted = code === 'ERR_QUEUE' } = error
@@ -102,17 +108,17 @@ interface CallDetails {
   readonly retryAfterMs?: unknown
 }
 
-function headersOf(status: number, { retryAfterMs: knownMs }: CallDetails): Readonly<Record<string, string>> {
+function getRetryHeaders(status: number, { retryAfterMs: knownMs }: CallDetails): Readonly<Record<string, string>> {
   if (!isRetryableStatus(status)) return {}
   return { 'retry-after': String(Math.ceil((typeof knownMs === 'number' ? knownMs : retryAfterMs) / 1_000)) }
 }
 
 /** Returns the message to show the client. If a service handler threw, this is the message of the original error. */
-function clientMessage(error: TelepathineError): string {
+function getClientMessage(error: TelepathineError): string {
   return error.code === 'ERR_HANDLER' && error.cause instanceof Error ? error.cause.message : error.message
 }
 
-function detailsOf(error: TelepathineError & CallDetails): object {
+function getErrorDetails(error: TelepathineError & CallDetails): object {
   const { peer, maybeExecuted } = error
   const isThrown = error.code === 'ERR_HANDLER'
   // If a remote schema rejected the input, the validation issues are in `cause` as well.

@@ -6,7 +6,7 @@ import { toJSON } from './json.js'
 import type { JSONChunks } from './json-chunks.js'
 
 /** Limits on how much of a large response is written per event loop iteration, in chunks and in characters. */
-const maxPiecesPerWrite = 2_048
+const maxChunksPerWrite = 2_048
 const maxLengthPerWrite = 64 << 10
 
 /** The parameters parsed from a request URL. */
@@ -113,13 +113,13 @@ export class Exchange {
    * Responds with status 200 and a JSON document of any size. Writes one batch of chunks per event loop iteration, and
    * respects backpressure. If the document fits in one batch, the response has a `Content-Length`.
    */
-  async streamJSON(pieces: JSONChunks): Promise<void> {
+  async streamJSON(chunks: JSONChunks): Promise<void> {
     const { request, response, signal } = this
     let text = ''
     let count = 0
-    for (const piece of pieces) {
-      text += piece
-      if (++count < maxPiecesPerWrite && text.length < maxLengthPerWrite) continue
+    for (const chunk of chunks) {
+      text += chunk
+      if (++count < maxChunksPerWrite && text.length < maxLengthPerWrite) continue
       if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/json' })
       if (request.method === 'HEAD') return void response.end()
       if (text !== '' && !response.write(text)) await this.drained()

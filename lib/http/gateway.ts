@@ -109,7 +109,8 @@ export class Gateway {
       connectionsCheckingInterval,
       keepAliveTimeout: keepAliveMs,
     }
-    const respond = (request: IncomingMessage, response: ServerResponse): void => void this.#serve(request, response)
+    const respond = (request: IncomingMessage, response: ServerResponse): void =>
+      void this.#handleRequest(request, response)
     const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: maxHeaderBytes, noDelay: true }
     this.#server = createServer({ ...limits, ...parts }, respond)
     // Defer 100 Continue until a route reads the body, by which time the guard has accepted the request.
@@ -141,7 +142,7 @@ export class Gateway {
   }
 
   /** Returns the latest unfinished response on each open connection. */
-  responses(): ServerResponse[] {
+  pendingResponses(): ServerResponse[] {
     return [...this.#pendingResponses].flatMap(([socket, response]) => (socket.destroyed ? [] : response))
   }
 
@@ -151,7 +152,7 @@ export class Gateway {
     request.headers.host ??= request.headers[':authority'] as string | undefined
     this.#externalResponses.add(response)
     response.on('close', () => this.#externalResponses.delete(response))
-    void this.#serve(request, response)
+    void this.#handleRequest(request, response)
   }
 
   /**
@@ -160,7 +161,7 @@ export class Gateway {
    */
   drain(): void {
     this.#isDraining = true
-    for (const response of this.responses()) if (!response.headersSent) response.shouldKeepAlive = false
+    for (const response of this.pendingResponses()) if (!response.headersSent) response.shouldKeepAlive = false
   }
 
   /**
@@ -201,12 +202,12 @@ export class Gateway {
       return
     }
     response.on('finish', () => socket.destroySoon())
-    void this.#serve(request, response, () => {
+    void this.#handleRequest(request, response, () => {
       if (request.headers['transfer-encoding'] !== undefined || Number(request.headers['content-length'] ?? 0) > 0) {
         throw new HTTPError(400, 'ERR_OPTION', 'a WebSocket request must not have a body')
       }
-      if (!handler) return this.#route(request, response)
-      this.#guard.checkSource(request)
+      if (!handler) return this.#routeRequest(request, response)
+      this.#guard.checkHostAndOrigin(request)
       response.detachSocket(socket)
       this.#pendingResponses.delete(socket)
       try {
@@ -218,10 +219,10 @@ export class Gateway {
     })
   }
 
-  async #serve(
+  async #handleRequest(
     request: IncomingMessage,
     response: ServerResponse,
-    respond: () => void | Promise<void> = () => this.#route(request, response),
+    respond: () => void | Promise<void> = () => this.#routeRequest(request, response),
   ): Promise<void> {
     const { socket } = request
     this.#pendingResponses.set(socket, response)
@@ -236,13 +237,13 @@ export class Gateway {
     }
   }
 
-  async #route(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #routeRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { routes, maxBodyBytes } = this.#options
     const target = parseTarget(request)
     const routePath = this.#stripPrefix(target?.path)
-    if (routePath === '') return this.#redirect(response)
+    if (routePath === '') return this.#redirectToTrailingSlash(response)
     const match = routes.find(request.method ?? '', routePath ?? '')
-    if (!('route' in match && match.route.anyHost)) this.#guard.checkSource(request)
+    if (!('route' in match && match.route.anyHost)) this.#guard.checkHostAndOrigin(request)
     if (target === undefined) {
       throw new HTTPError(400, 'ERR_OPTION', `the request target must be a path, got ${JSON.stringify(request.url)}`)
     }
@@ -265,7 +266,7 @@ export class Gateway {
   }
 
   /** Redirects to add a trailing slash, which the dashboard's relative URLs need in order to resolve correctly. */
-  #redirect(response: ServerResponse): void {
+  #redirectToTrailingSlash(response: ServerResponse): void {
     const name = this.#options.path?.replace(/.*\//, '')
     response.writeHead(308, { location: `./${name}/` }).end()
   }

@@ -36,7 +36,7 @@ export class Guard {
 
   constructor(options: GuardOptions) {
     this.#options = options
-    this.#tokenHash = options.token === undefined ? undefined : hash(options.token)
+    this.#tokenHash = options.token === undefined ? undefined : hashToken(options.token)
     if (options.private && this.writeAccess === 'open') {
       const when = 'without a token on loopback, so any local user can read and write'
       warnIgnoredOption('http.private', when, 'set http.token, or --token for telepathine peer')
@@ -48,11 +48,11 @@ export class Guard {
    *
    * @throws HTTPError 403
    */
-  checkSource(request: IncomingMessage): void {
+  checkHostAndOrigin(request: IncomingMessage): void {
     const { host, origin } = request.headers
     if (!this.#isAllowedHost(host, request)) {
       const rule = 'host must be an address of this peer or be listed in the http.hosts option'
-      throw new HTTPError(403, 'ERR_DENIED', `${rule}, got ${quote(host)}`)
+      throw new HTTPError(403, 'ERR_DENIED', `${rule}, got ${quoteHeaderValue(host)}`)
     }
     if (
       origin !== undefined &&
@@ -61,7 +61,7 @@ export class Guard {
       !this.#isProxyOrigin(origin)
     ) {
       const rule = 'origin must be this peer, or a proxy whose host is listed in the http.hosts option'
-      throw new HTTPError(403, 'ERR_DENIED', `${rule}, got ${quote(origin)}`)
+      throw new HTTPError(403, 'ERR_DENIED', `${rule}, got ${quoteHeaderValue(origin)}`)
     }
   }
 
@@ -130,12 +130,12 @@ export class Guard {
 
   #isValidToken(given: string | undefined): boolean {
     // Compare hashes, because `timingSafeEqual` requires inputs of equal length.
-    return given !== undefined && this.#tokenHash !== undefined && timingSafeEqual(hash(given), this.#tokenHash)
+    return given !== undefined && this.#tokenHash !== undefined && timingSafeEqual(hashToken(given), this.#tokenHash)
   }
 }
 
 /** Hashes a token, after stripping the surrounding quotes that some env files leave in place. */
-function hash(token: string): Buffer {
+function hashToken(token: string): Buffer {
   return createHash('sha256').update(trimSecret(token, 'token')).digest()
 }
 
@@ -148,6 +148,6 @@ function parseHostHeader(header: string | undefined): string | undefined {
   }
 }
 
-function quote(text: string | undefined): string {
+function quoteHeaderValue(text: string | undefined): string {
   return text === undefined ? '(none)' : JSON.stringify(text.slice(0, 200))
 }

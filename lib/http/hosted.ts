@@ -28,18 +28,18 @@ export interface HostedApps {
 const noApps: HostedApps = { apps: () => [], processes: () => [], expects: () => false }
 
 /** Returns the peer's running app hosts, in the order in which they started. */
-function hostsOf(port: PeerPort): HostedApps[] {
-  return port.getOrCreate(hostsOf, () => [])
+function getAppHosts(port: PeerPort): HostedApps[] {
+  return port.getOrCreate(getAppHosts, () => [])
 }
 
 /** Registers a host. Returns a function that removes it. */
-export function addHost(port: PeerPort, host: HostedApps): () => void {
-  const hosts = hostsOf(port)
+export function addAppHost(port: PeerPort, host: HostedApps): () => void {
+  const hosts = getAppHosts(port)
   hosts.push(host)
   return () => void hosts.splice(hosts.indexOf(host), 1)
 }
 
 /** Returns the peer's most recently started app host, or a stub with no apps if there is none. */
 export function getHostedApps(port: PeerPort): HostedApps {
-  return hostsOf(port).at(-1) ?? noApps
+  return getAppHosts(port).at(-1) ?? noApps
 }

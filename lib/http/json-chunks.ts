@@ -30,7 +30,7 @@ export function* objectChunks(fields: Readonly<Record<string, string>>, name: st
 export function* arrayRecordChunks(names: readonly string[], listOf: (name: string) => readonly unknown[]): JSONChunks {
   let comma = ''
   yield '{'
-  for (const name of inObjectOrder(names)) {
+  for (const name of inPropertyOrder(names)) {
     const list = name === undefined ? [] : listOf(name)
     yield list.length === 0 ? '' : `${comma}${JSON.stringify(name)}:`
     if (list.length === 0) continue
@@ -44,7 +44,7 @@ export function* arrayRecordChunks(names: readonly string[], listOf: (name: stri
  * Yields names in JavaScript's property order: integer keys first, in ascending order, then the rest. While it is still
  * classifying the names, it yields undefined for each one so that the caller can pause.
  */
-function* inObjectOrder(names: readonly string[]): Iterable<string | undefined> {
+function* inPropertyOrder(names: readonly string[]): Iterable<string | undefined> {
   const indices: number[] = []
   const others: string[] = []
   for (const name of names) {

@@ -14,7 +14,7 @@ export class MessageStream {
   readonly #exchange: Exchange
   readonly #isNDJSON: boolean
   readonly #pingTimer: NodeJS.Timeout
-  #missed = 0
+  #droppedCount = 0
 
   constructor(exchange: Exchange) {
     this.#exchange = exchange
@@ -27,7 +27,7 @@ export class MessageStream {
     this.#pingTimer = setInterval(() => response.writableLength === 0 && response.write(ping), pingIntervalMs).unref()
     signal.addEventListener('abort', () => clearInterval(this.#pingTimer))
     // Report dropped messages on drain, because there may be no later write to trigger the report.
-    response.on('drain', () => this.#reportMissed())
+    response.on('drain', () => this.#reportDropped())
   }
 
   /** Resolves when the backlog has been sent or the client has disconnected. */
@@ -42,24 +42,24 @@ export class MessageStream {
   write(type: string, fields: Readonly<Record<string, unknown>>): boolean {
     const { response } = this.#exchange
     if (response.writableLength > maxBacklogBytes) {
-      this.#missed++
+      this.#droppedCount++
       return false
     }
-    this.#reportMissed()
+    this.#reportDropped()
     return this.#send(type, fields)
   }
 
   /** Ends the response. If `fields` is given, it is first sent as a message of type `end`. */
   end(fields?: Readonly<Record<string, unknown>>): void {
     clearInterval(this.#pingTimer)
-    this.#reportMissed()
+    this.#reportDropped()
     if (fields) this.#send('end', fields)
     this.#exchange.response.end()
   }
 
-  #reportMissed(): void {
-    const count = this.#missed
-    this.#missed = 0
+  #reportDropped(): void {
+    const count = this.#droppedCount
+    this.#droppedCount = 0
     if (count > 0) this.#send('missed', { count })
   }
 

@@ -6,7 +6,7 @@ import type { Dispatcher, QueueInfo, QueueOverview } from '../work/index.js'
 const log = createDebug('telepathine:http')
 
 /** Minimum time between queries. */
-const intervalMs = 1_000
+const minQueryIntervalMs = 1_000
 /**
  * Minimum delay after a response, as a multiple of the query's duration. Queries can be expensive: counting 20,000 dead
  * letters keeps JetStream busy for 150 ms.
@@ -14,7 +14,7 @@ const intervalMs = 1_000
 const cooldownFactor = 9
 const maxCooldownMs = 10_000
 /** How long callers wait for a response. */
-const timeoutMs = 1_000
+const queryTimeoutMs = 1_000
 
 /** A dispatcher, or an adapter around one. */
 interface QueueSource<Info> {
@@ -51,7 +51,7 @@ export class QueuePoller<Info = QueueInfo> {
 
   #queryEngine(): Promise<readonly Info[] | undefined> {
     const startedAt = this.#clock.now()
-    this.#nextQueryAt = startedAt + intervalMs
+    this.#nextQueryAt = startedAt + minQueryIntervalMs
     this.#isPending = true
     const onResult = (counts: readonly Info[]): readonly Info[] => {
       const now = this.#clock.now()
@@ -65,7 +65,7 @@ export class QueuePoller<Info = QueueInfo> {
       this.#isPending = false
       log('queue engine failed: %O', error)
     }
-    return raceTimeout(this.#clock, timeoutMs, this.#work.queues().then(onResult, onError))
+    return raceTimeout(this.#clock, queryTimeoutMs, this.#work.queues().then(onResult, onError))
   }
 }
 

@@ -6,7 +6,7 @@ const retentionMs = 10 * 60_000
 /** Maximum number of pending tasks and stored results combined. */
 const maxResults = 1_000
 /** Maximum total size of the stored results. Above this, the oldest are evicted. */
-const maxBytes = 64 << 20
+const maxTotalResultBytes = 64 << 20
 
 /** An asynchronous task whose client polls for the result. */
 export interface AsyncResult {
@@ -27,7 +27,7 @@ export class AsyncResults {
    * @throws HTTPError 503 if too many tasks are in progress
    */
   add(cancel: () => void): AsyncResult {
-    if (this.#results.size >= maxResults && !this.#dropOldest()) {
+    if (this.#results.size >= maxResults && !this.#evictOldestResult()) {
       const message = `at most ${maxResults} asynchronous tasks can be in progress`
       throw new HTTPError(503, 'ERR_OVERLOAD', message, { 'retry-after': '1' })
     }
@@ -47,7 +47,7 @@ export class AsyncResults {
     // Reinsert the entry, so that the map has finished tasks in order of completion.
     this.#results.delete(result.token)
     this.#results.set(result.token, stored)
-    while (this.#bytes > maxBytes && this.#dropOldest()) continue
+    while (this.#bytes > maxTotalResultBytes && this.#evictOldestResult()) continue
   }
 
   has(token: string): boolean {
@@ -76,7 +76,7 @@ export class AsyncResults {
     }
   }
 
-  #dropOldest(): boolean {
+  #evictOldestResult(): boolean {
     for (const result of this.#results.values()) {
       if (!result.outcome) continue
       this.remove(result)

@@ -83,7 +83,7 @@ export class RouteTable {
 }
 
 /** Returns a peer's route table. It exists even if HTTP is disabled, so components can add routes at any time. */
-export function routesOf(port: PeerPort): RouteTable {
+export function getRouteTable(port: PeerPort): RouteTable {
   return port.getOrCreate(RouteTable, () => new RouteTable())
 }
 

@@ -21,7 +21,7 @@ import { createOverviewPoller, QueuePoller } from './queue-poller.js'
 import { Gateway, type UpgradeHandler } from './gateway.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { LiveFeed } from './live/feed.js'
-import { type Route, routesOf } from './routes.js'
+import { type Route, getRouteTable } from './routes.js'
 import { entityRoutes } from './routes/entities.js'
 import { eventRoutes } from './routes/events.js'
 import { jobRoutes } from './routes/jobs.js'
@@ -47,7 +47,7 @@ export interface HTTPServerOptions extends GuardOptions {
 }
 
 /** How long pending requests have to finish when the peer shuts down. */
-const lingerMs = 1_000
+const shutdownLingerMs = 1_000
 
 /** A peer's HTTP server, with its routes, live feed and metrics. It lasts for one incarnation. */
 export class HTTPServer implements HTTPService {
@@ -64,7 +64,7 @@ export class HTTPServer implements HTTPService {
   constructor(port: PeerPort, options: HTTPServerOptions) {
     // Each open stream adds a listener, and Node.js would warn about more than ten.
     setMaxListeners(0, this.#closing.signal)
-    const routes = routesOf(port)
+    const routes = getRouteTable(port)
     const ownGuard = new Guard(options)
     this.#work = createDispatcherForPort(port)
     this.#members = new MemberView(port)
@@ -74,7 +74,8 @@ export class HTTPServer implements HTTPService {
     this.#cleanups.push(
       startMetrics(port, queue),
       port.shutdown.add({
-        hasWorkOutsideHandlers: () => this.#gateway.responses().some((each) => this.#awaitedOnShutdown.has(each)),
+        hasWorkOutsideHandlers: () =>
+          this.#gateway.pendingResponses().some((each) => this.#awaitedOnShutdown.has(each)),
       }),
       routes.add([
         ...pageRoutes({
@@ -156,7 +157,7 @@ export class HTTPServer implements HTTPService {
   async close(): Promise<void> {
     this.#closing.abort()
     this.#feed.close()
-    await this.#gateway.close(lingerMs)
+    await this.#gateway.close(shutdownLingerMs)
     await this.#work.stop()
     for (const off of this.#cleanups) off()
   }

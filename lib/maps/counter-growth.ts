@@ -35,11 +35,11 @@ export class CounterGrowthMonitor {
   /** Whether there are so many shares that a warning may be needed. */
   isCheckDue = false
   readonly #deps: CounterGrowthMonitorDeps
-  #shares = 0
+  #shareCount = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
-  readonly #countersAbove: number[] = []
+  readonly #countersWithMoreShares: number[] = []
   /** The latest counter to have reached half of `maxShares`. */
-  #largest: Table | undefined
+  #oversizedCounter: Table | undefined
   /**
    * The number of shares per counter that is normal for this cluster. The peak is kept, because writer IDs in flight
    * aren't counted.
@@ -54,21 +54,21 @@ export class CounterGrowthMonitor {
   }
 
   /** Called when a counter has gained a share. */
-  added(counter: Table): void {
+  handleShareAdded(counter: Table): void {
     const { size } = counter
-    this.#shares++
-    this.#countersAbove[size - 1] = (this.#countersAbove[size - 1] ?? 0) + 1
-    if (size >= maxShares / 2) this.#largest = counter
+    this.#shareCount++
+    this.#countersWithMoreShares[size - 1] = (this.#countersWithMoreShares[size - 1] ?? 0) + 1
+    if (size >= maxShares / 2) this.#oversizedCounter = counter
     if (size === 1 || this.isCheckDue) return
-    this.isCheckDue = counter === this.#largest || this.#isExcessive(1)
+    this.isCheckDue = counter === this.#oversizedCounter || this.#hasTooManyShares(1)
     this.#scheduleCheck()
   }
 
   /** Called when a counter has lost a share. */
-  removed(counter: Table): void {
-    this.#shares--
-    ;(this.#countersAbove[counter.size] as number)--
-    if (counter === this.#largest && counter.size < maxShares / 2) this.#largest = undefined
+  handleShareRemoved(counter: Table): void {
+    this.#shareCount--
+    ;(this.#countersWithMoreShares[counter.size] as number)--
+    if (counter === this.#oversizedCounter && counter.size < maxShares / 2) this.#oversizedCounter = undefined
   }
 
   /** Warnings wait until the peer is running, because only then are they listed as problems. */
@@ -79,11 +79,11 @@ export class CounterGrowthMonitor {
 
   #scheduleCheck(): void {
     if (!this.isCheckDue || !this.#isRunning) return
-    this.#countWriters()
+    this.#updateExpectedShares()
     this.#cancelTimer = this.#deps.clock.after(checkDelayMs, () => this.check())
   }
 
-  #countWriters(): void {
+  #updateExpectedShares(): void {
     const { tables, view } = this.#deps.gossip
     this.#expectedShares = Math.max(this.#expectedShares, tables.peakPeerCount, view.liveWriterIds)
   }
@@ -92,31 +92,34 @@ export class CounterGrowthMonitor {
   check(): void {
     const { gossip, clock, reporter } = this.#deps
     this.#cancelTimer?.()
-    this.isCheckDue = this.#largest !== undefined || this.#isExcessive(1)
+    this.isCheckDue = this.#oversizedCounter !== undefined || this.#hasTooManyShares(1)
     if (!this.isCheckDue) return
-    this.#countWriters()
+    this.#updateExpectedShares()
     const usage = clock.now() < this.#warnedAt + warningIntervalMs ? undefined : this.#describeUsage(gossip)
     this.#scheduleCheck()
     if (usage === undefined) return
     this.#warnedAt = clock.now()
-    reporter.report({ code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explain(usage) })
+    reporter.report({ code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explainCauseAndRemedy(usage) })
   }
 
   #describeUsage({ view, tables, lastWrites, writerIds }: Gossip): string | undefined {
-    if (this.#largest !== undefined) {
-      return `the counter ${describeValue(this.#largest.name)} has ${this.#largest.size} of at most ${maxShares} shares`
+    if (this.#oversizedCounter !== undefined) {
+      return (
+        `the counter ${describeValue(this.#oversizedCounter.name)} has ${this.#oversizedCounter.size} of at ` +
+        `most ${maxShares} shares`
+      )
     }
     const { valueBytes, limitBytes } = tables.stats
     // A process that adds shares to its disk on every start may never run long enough to count its peers.
     const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedBeforeJoin)
     // Peers that never increment a counter inflate the expected number of shares, so it is ignored once half of the
     // limit is used.
-    const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#isExcessive(this.#expectedShares))
+    const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#hasTooManyShares(this.#expectedShares))
     if (!growsDisk && !isGrowing) return undefined
-    return `counter shares use about ${this.#bytesBeyond(1)} of the ${limitBytes} bytes in maxSharedBytes`
+    return `counter shares use about ${this.#extraShareBytes(1)} of the ${limitBytes} bytes in maxSharedBytes`
   }
 
-  #explain(usage: string): Pick<Report, 'cause' | 'remedy'> {
+  #explainCauseAndRemedy(usage: string): Pick<Report, 'cause' | 'remedy'> {
     const { view, writerIds } = this.#deps.gossip
     if (!view.config.counterHandoff) {
       return {
@@ -131,7 +134,7 @@ export class CounterGrowthMonitor {
       }
     }
     const count = this.#expectedShares
-    if (this.#largest === undefined && !this.#isExcessive(count)) {
+    if (this.#oversizedCounter === undefined && !this.#hasTooManyShares(count)) {
       return {
         cause: `${usage}, and even with counterHandoff, a counter can need one per peer (up to ${count} so far)`,
         remedy: 'raise maxSharedBytes, and check that every process awaits joined() and stop()',
@@ -146,13 +149,13 @@ export class CounterGrowthMonitor {
   }
 
   /** The size of all shares other than the first `count` in each counter. */
-  #bytesBeyond(count: number): number {
-    let shares = this.#shares
-    for (let n = 0; n < count; n++) shares -= this.#countersAbove[n] ?? 0
+  #extraShareBytes(count: number): number {
+    let shares = this.#shareCount
+    for (let n = 0; n < count; n++) shares -= this.#countersWithMoreShares[n] ?? 0
     return shares * estimatedShareBytes
   }
 
-  #isExcessive(expectedShares: number): boolean {
-    return this.#bytesBeyond(expectedShares) >= warningFraction * this.#deps.gossip.tables.stats.limitBytes
+  #hasTooManyShares(expectedShares: number): boolean {
+    return this.#extraShareBytes(expectedShares) >= warningFraction * this.#deps.gossip.tables.stats.limitBytes
   }
 }

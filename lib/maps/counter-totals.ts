@@ -24,7 +24,7 @@ export class CounterTotals {
   /**
    * Called when a counter's share has been set or deleted. `former` is the record of the row's previous share, if any.
    */
-  changed(table: Table, row: number, former: RecordRange | undefined): void {
+  handleShareChange(table: Table, row: number, previous: RecordRange | undefined): void {
     const sum = this.#runningSums.get(table)
     if (sum === undefined) {
       // Deleted shares are counted too, because a read would have to scan them.
@@ -32,7 +32,7 @@ export class CounterTotals {
       crossings.maxSummedShares++
       return void this.#runningSums.set(table, sumShares(table))
     }
-    if (former !== undefined) sum.add(-decodeShare(former.source.subarray(former.start, former.end)))
+    if (previous !== undefined) sum.add(-decodeShare(previous.source.subarray(previous.start, previous.end)))
     sum.add(shareAt(table, row))
   }
 

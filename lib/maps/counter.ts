@@ -21,16 +21,16 @@ export interface CounterEvents {
 export class Counter extends EventEmitter<CounterEvents> {
   /** The counter's name. */
   readonly name: string
-  readonly #shared: SharedTables
+  readonly #sharedTables: SharedTables
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   /** The counter's table, or undefined while it has no entries. */
   #table: Table | undefined
   /** The cached sum, and the table's `changes` when it was computed. */
-  #sum = 0
-  #summedAtChange = -1
+  #cachedSum = 0
+  #cachedChangeCount = -1
   /** The last value that was emitted to listeners. */
-  #reported: number | undefined
-  #isReporting = false
+  #lastEmittedValue: number | undefined
+  #isEmitScheduled = false
 
   static {
     afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
@@ -43,31 +43,31 @@ export class Counter extends EventEmitter<CounterEvents> {
   constructor(shared: SharedTables, handles: Pick<HandleCache<Handle>, 'updateRetention'>, name: string) {
     super()
     this.name = name
-    this.#shared = shared
+    this.#sharedTables = shared
     this.#handles = handles
     this.#table = shared.peer.gossip.tables.known('C', name)
   }
 
   /** @internal */
-  attach(table: Table | undefined): void {
+  setTable(table: Table | undefined): void {
     this.#table = table
-    this.#summedAtChange = -1
+    this.#cachedChangeCount = -1
   }
 
   /** @internal */
-  changed(): void {
-    if (this.listenerCount('change') === 0) this.#reported = undefined
-    else if (!this.#isReporting) this.#shared.defer(() => this.#report())
-    this.#isReporting = this.listenerCount('change') > 0
+  handleChange(): void {
+    if (this.listenerCount('change') === 0) this.#lastEmittedValue = undefined
+    else if (!this.#isEmitScheduled) this.#sharedTables.defer(() => this.#emitChange())
+    this.#isEmitScheduled = this.listenerCount('change') > 0
   }
 
   /** The sum of all increments known to this peer. Peers that have received the same updates read the same value. */
   get value(): number {
     const table = this.#table
     if (table === undefined) return 0
-    if (this.#summedAtChange !== table.changes) this.#sum = this.#shared.totals.get(table)
-    this.#summedAtChange = table.changes
-    return this.#sum
+    if (this.#cachedChangeCount !== table.changes) this.#cachedSum = this.#sharedTables.totals.get(table)
+    this.#cachedChangeCount = table.changes
+    return this.#cachedSum
   }
 
   /**
@@ -80,11 +80,11 @@ export class Counter extends EventEmitter<CounterEvents> {
    *   other processes have added to it; `ERR_OVERLOAD` or `ERR_STOPPED`. The counter is left unchanged.
    */
   add(amount = 1): boolean {
-    this.#shared.peer.checkName(this.name, 'name')
+    this.#sharedTables.peer.checkWriteName(this.name, 'name')
     if (!Number.isFinite(amount)) throw invalidArgument('amount', amount, 'a finite number', 'ERR_VALUE')
     const table = this.#table
-    const writerId = this.#shared.peer.gossip.writerIds.use()
-    if (table !== undefined && table.size >= maxShares && this.#shared.read(table, writerId) === undefined) {
+    const writerId = this.#sharedTables.peer.gossip.writerIds.getOrAssignId()
+    if (table !== undefined && table.size >= maxShares && this.#sharedTables.read(table, writerId) === undefined) {
       throw invalidArgument(
         `number of processes that added to ${this.name}`,
         table.size,
@@ -92,14 +92,17 @@ export class Counter extends EventEmitter<CounterEvents> {
         'ERR_TOO_LARGE',
       )
     }
-    const former = table === undefined ? 0 : shareAt(table, table.find(writerId))
-    const share = former + amount
+    const previousShare = table === undefined ? 0 : shareAt(table, table.find(writerId))
+    const share = previousShare + amount
     // Only a huge amount can overflow the sum, because near the largest double, smaller amounts are lost to rounding.
-    const isRisky = table !== undefined && Math.abs(amount) > 1e290
-    if (!Number.isFinite(share) || (isRisky && !this.#shared.totals.staysFinite(table, former, share))) {
+    const mayOverflow = table !== undefined && Math.abs(amount) > 1e290
+    if (
+      !Number.isFinite(share) ||
+      (mayOverflow && !this.#sharedTables.totals.staysFinite(table, previousShare, share))
+    ) {
       throw invalidArgument('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
     }
-    return this.#shared.write(
+    return this.#sharedTables.write(
       this.#getOrCreateTable(),
       writerId,
       encodeValue(share, maxShareBytes, recordHeaderBytes),
@@ -116,21 +119,22 @@ export class Counter extends EventEmitter<CounterEvents> {
    * @throws A `TelepathineError` with code `ERR_OVERLOAD` or `ERR_STOPPED`.
    */
   delete(): boolean {
-    this.#shared.peer.checkName(this.name, 'name')
-    const writerIds = [...this.#shared.keys(this.#table)]
-    for (const writerId of writerIds) this.#shared.delete(this.#getOrCreateTable(), writerId)
+    this.#sharedTables.peer.checkWriteName(this.name, 'name')
+    const writerIds = [...this.#sharedTables.keys(this.#table)]
+    for (const writerId of writerIds) this.#sharedTables.delete(this.#getOrCreateTable(), writerId)
     return writerIds.length > 0
   }
 
   #getOrCreateTable(): Table {
-    return this.#table ?? this.#shared.create('C', this.name)
+    return this.#table ?? this.#sharedTables.create('C', this.name)
   }
 
-  #report(): void {
-    this.#isReporting = false
+  #emitChange(): void {
+    this.#isEmitScheduled = false
     const { value } = this
-    if (value === this.#reported) return
-    this.#reported = value
-    for (const listener of this.rawListeners('change')) this.#shared.peer.announcer.call(listener, this.name, [value])
+    if (value === this.#lastEmittedValue) return
+    this.#lastEmittedValue = value
+    for (const listener of this.rawListeners('change'))
+      this.#sharedTables.peer.announcer.call(listener, this.name, [value])
   }
 }

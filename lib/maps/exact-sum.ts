@@ -5,18 +5,18 @@
  */
 export class ExactSum {
   /** The non-overlapping partial sums, smallest first. */
-  #parts: number[] = []
+  #partialSums: number[] = []
   /** Terms that are large enough to overflow the partial sums are scaled down and summed separately. */
-  #large: ExactSum | undefined
+  #largeTermSum: ExactSum | undefined
 
   add(term: number): this {
-    if (Math.abs(term) < largeThreshold) return this.#add(term)
-    ;(this.#large ??= new ExactSum()).#add(term / largeScale)
+    if (Math.abs(term) < largeTermThreshold) return this.#addToPartialSums(term)
+    ;(this.#largeTermSum ??= new ExactSum()).#addToPartialSums(term / largeTermScale)
     return this
   }
 
-  #add(term: number): this {
-    const parts = this.#parts
+  #addToPartialSums(term: number): this {
+    const parts = this.#partialSums
     let count = 0
     let carry = term
     for (const part of parts) {
@@ -32,18 +32,21 @@ export class ExactSum {
 
   copy(): ExactSum {
     const copy = new ExactSum()
-    copy.#parts = [...this.#parts]
-    copy.#large = this.#large?.copy()
+    copy.#partialSums = [...this.#partialSums]
+    copy.#largeTermSum = this.#largeTermSum?.copy()
     return copy
   }
 
   /** The sum, rounded to the nearest double. It can be infinite. */
   get value(): number {
-    return this.#rounded() + (this.#large === undefined ? 0 : this.#large.#rounded() * largeScale)
+    return (
+      this.#roundToDouble() +
+      (this.#largeTermSum === undefined ? 0 : this.#largeTermSum.#roundToDouble() * largeTermScale)
+    )
   }
 
-  #rounded(): number {
-    const parts = this.#parts
+  #roundToDouble(): number {
+    const parts = this.#partialSums
     let at = parts.length - 1
     let [high, low] = [parts[at] ?? 0, 0]
     while (at > 0 && low === 0) {
@@ -58,5 +61,5 @@ export class ExactSum {
   }
 }
 
-const largeScale = 2 ** 64
-const largeThreshold = Number.MAX_VALUE / largeScale
+const largeTermScale = 2 ** 64
+const largeTermThreshold = Number.MAX_VALUE / largeTermScale

@@ -15,11 +15,11 @@ export interface Handle {
  */
 export class HandleCache<T extends Handle> {
   readonly #create: (name: string) => T
-  readonly #retained = new Map<string, T>()
-  readonly #all = new Map<string, WeakRef<T>>()
+  readonly #strongRefs = new Map<string, T>()
+  readonly #weakRefs = new Map<string, WeakRef<T>>()
   readonly #finalizer = new FinalizationRegistry<string>((name) => {
     // The name may have a new handle by now.
-    if (this.find(name) === undefined) this.#all.delete(name)
+    if (this.find(name) === undefined) this.#weakRefs.delete(name)
   })
 
   constructor(create: (name: string) => T) {
@@ -31,26 +31,26 @@ export class HandleCache<T extends Handle> {
     let handle = this.find(name)
     if (handle !== undefined) return handle
     handle = this.#create(name)
-    this.#all.set(name, new WeakRef(handle))
+    this.#weakRefs.set(name, new WeakRef(handle))
     this.#finalizer.register(handle, name)
     this.updateRetention(handle)
     return handle
   }
 
   find(name: string): T | undefined {
-    return this.#retained.get(name) ?? this.#all.get(name)?.deref()
+    return this.#strongRefs.get(name) ?? this.#weakRefs.get(name)?.deref()
   }
 
   /** The handles that are held strongly. */
   get retained(): ReadonlyMap<string, T> {
-    return this.#retained
+    return this.#strongRefs
   }
 
   /** Holds a handle strongly while it has listeners, settings or other state, which garbage collection would lose. */
   updateRetention(handle: T): void {
     const isNeeded = handle.isInUse === true || handle.eventNames().length > 0 || handlesWithListenerLimit.has(handle)
-    if (isNeeded) this.#retained.set(handle.name, handle)
-    else this.#retained.delete(handle.name)
+    if (isNeeded) this.#strongRefs.set(handle.name, handle)
+    else this.#strongRefs.delete(handle.name)
   }
 }
 
@@ -75,12 +75,12 @@ const listenerMethods = [
  * Calls `changed` whenever the listeners of an instance of a class change. A `newListener` listener wouldn't work for
  * this, because `removeAllListeners()` removes it too.
  */
-export function afterListenerChange<T extends Handle>(prototype: T, changed: (handle: T) => void): void {
+export function afterListenerChange<T extends Handle>(prototype: T, onChange: (handle: T) => void): void {
   for (const method of listenerMethods) {
     function value(this: T, ...values: unknown[]): T {
       Reflect.apply(EventEmitter.prototype[method], this, values)
       if (method === 'setMaxListeners') handlesWithListenerLimit.add(this)
-      changed(this)
+      onChange(this)
       return this
     }
     Object.defineProperty(prototype, method, { value, writable: true, configurable: true })

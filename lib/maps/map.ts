@@ -68,7 +68,7 @@ const copyOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
 export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** The map's name. */
   readonly name: string
-  readonly #shared: SharedTables
+  readonly #sharedTables: SharedTables
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   /** The map's table, or undefined while it has no entries. */
   #table: Table | undefined
@@ -89,14 +89,14 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   constructor(shared: SharedTables, handles: Pick<HandleCache<Handle>, 'updateRetention'>, name: string) {
     super()
     this.name = name
-    this.#shared = shared
+    this.#sharedTables = shared
     this.#handles = handles
     this.#table = shared.peer.gossip.tables.known('M', name)
   }
 
   /** @internal */
   get isInUse(): boolean {
-    return this.#isWatched || (this.#table !== undefined && this.#shared.hasOptions(this.#table))
+    return this.#isWatched || (this.#table !== undefined && this.#sharedTables.hasCustomDeletionMs(this.#table))
   }
 
   get #isWatched(): boolean {
@@ -104,23 +104,23 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /** @internal */
-  attach(table: Table | undefined): void {
+  setTable(table: Table | undefined): void {
     this.#table = table
     this.#handles.updateRetention(this)
   }
 
   /** @internal */
-  changed(table: Table, row: number): void {
+  handleChange(table: Table, row: number): void {
     if (!this.#isWatched && this.listenerCount('change') === 0) return
     const [key, entry] = [table.keyAt(row), table.at(row)]
-    this.#shared.defer(() => this.#deliver(table, key, entry))
+    this.#sharedTables.defer(() => this.#emitChange(table, key, entry))
   }
 
   /** @internal */
   configure(options: SharedMapOptions): void {
     const { deletionMS } = mapOptions.read(options)
     if (deletionMS === undefined) return
-    this.#shared.setDeletionMs(this.name, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
+    this.#sharedTables.setDeletionMs(this.name, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
     this.#handles.updateRetention(this)
   }
 
@@ -131,7 +131,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
 
   /** Returns the value of `key`, or `undefined` if it isn't set. */
   get(key: string): V | undefined {
-    const entry = this.#shared.read(this.#table, key)
+    const entry = this.#sharedTables.read(this.#table, key)
     return entry && this.#decode(entry)
   }
 
@@ -141,15 +141,15 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    * @internal
    */
   entry(key: string): SharedChange<V> | undefined {
-    const entry = this.#shared.read(this.#table, key)
+    const entry = this.#sharedTables.read(this.#table, key)
     if (this.#table === undefined || entry === undefined) return undefined
-    const by = this.#shared.writerOf(this.#table, key, entry)
-    return { key, value: this.#decode(entry), by, expiresAt: this.#shared.unixTime(entry.deadline) }
+    const by = this.#sharedTables.writerOf(this.#table, key, entry)
+    return { key, value: this.#decode(entry), by, expiresAt: this.#sharedTables.toUnixTime(entry.deadline) }
   }
 
   /** Returns `true` if `key` has a value. */
   has(key: string): boolean {
-    return this.#shared.read(this.#table, key) !== undefined
+    return this.#sharedTables.read(this.#table, key) !== undefined
   }
 
   /**
@@ -161,8 +161,8 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    * @throws A `TelepathineError` with the same codes as {@link Telepathine.set}. The map is left unchanged.
    */
   set(key: string, value: V, expiresAt?: number): boolean {
-    const shared = this.#shared
-    shared.peer.checkName(key, 'key')
+    const shared = this.#sharedTables
+    shared.peer.checkWriteName(key, 'key')
     let ttlMs: number | undefined
     if (expiresAt !== undefined && expiresAt !== Infinity) {
       const wall = shared.peer.clock.wall()
@@ -188,10 +188,10 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    *   is already set.
    */
   setDefault(key: string, value: V): boolean {
-    this.#shared.peer.checkName(key, 'key')
+    this.#sharedTables.peer.checkWriteName(key, 'key')
     // Encode the value even if the key is set. Otherwise, an invalid value would throw only on a cluster's first start.
     const record = this.#encode(value)
-    return this.has(key) || this.#shared.writeDefault(this.#getOrCreateTable(), key, record)
+    return this.has(key) || this.#sharedTables.writeDefault(this.#getOrCreateTable(), key, record)
   }
 
   /**
@@ -202,8 +202,8 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    *   `ERR_STOPPED`.
    */
   delete(key: string): boolean {
-    this.#shared.peer.checkName(key, 'key')
-    return this.#shared.delete(this.#getOrCreateTable(), key)
+    this.#sharedTables.peer.checkWriteName(key, 'key')
+    return this.#sharedTables.delete(this.#getOrCreateTable(), key)
   }
 
   /**
@@ -213,26 +213,26 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    *   peer's `drain` event and call it again.
    */
   clear(): void {
-    this.#shared.peer.checkName(this.name, 'name')
-    for (const key of this.keys()) this.#shared.delete(this.#getOrCreateTable(), key)
+    this.#sharedTables.peer.checkWriteName(this.name, 'name')
+    for (const key of this.keys()) this.#sharedTables.delete(this.#getOrCreateTable(), key)
   }
 
   /** Returns an iterator over the keys, in no particular order. */
   keys(): IterableIterator<string> {
-    return this.#table === undefined ? this.#lazyKeys() : this.#shared.keys(this.#table)
+    return this.#table === undefined ? this.#lazyKeys() : this.#sharedTables.keys(this.#table)
   }
 
   /**
    * Defers the table lookup, so that, as with a Map, the iterator includes keys that are set before its first `next()`.
    */
   *#lazyKeys(): IterableIterator<string> {
-    yield* this.#shared.keys(this.#table)
+    yield* this.#sharedTables.keys(this.#table)
   }
 
   /** Returns an iterator over the `[key, value]` pairs. */
   *entries(): IterableIterator<[key: string, value: V]> {
     for (const key of this.keys()) {
-      const entry = this.#shared.read(this.#table, key)
+      const entry = this.#sharedTables.read(this.#table, key)
       if (entry !== undefined) yield [key, this.#decode(entry) as V]
     }
   }
@@ -265,7 +265,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
       throw invalidArgument('pattern', pattern, 'a non-empty string', 'ERR_KEY')
     }
     const matches = compilePattern(pattern) ?? ((key: string) => key === pattern)
-    return this.#shared.peer.streams.open<SharedChange<V>>(streamOptions.map.read(options), (push) => {
+    return this.#sharedTables.peer.streams.open<SharedChange<V>>(streamOptions.map.read(options), (push) => {
       const watcher = (change: SharedChange<V>): void => {
         if (matches(change.key)) push(change)
       }
@@ -280,28 +280,29 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   #getOrCreateTable(): Table {
-    return this.#table ?? this.#shared.create('M', this.name)
+    return this.#table ?? this.#sharedTables.create('M', this.name)
   }
 
   #encode(value: V): BorrowedBytes {
     return encodeValue(
       value,
-      Math.max(0, this.#shared.peer.settings.maxValueBytes - copyOverheadBytes),
+      Math.max(0, this.#sharedTables.peer.settings.maxValueBytes - copyOverheadBytes),
       recordHeaderBytes,
     )
   }
 
   #decode({ record }: TableEntry): V | undefined {
-    return this.#shared.decode(record, recordHeaderBytes) as V | undefined
+    return this.#sharedTables.decode(record, recordHeaderBytes) as V | undefined
   }
 
-  #deliver(table: Table, key: string, entry: TableEntry): void {
+  #emitChange(table: Table, key: string, entry: TableEntry): void {
     const listeners = this.rawListeners('change')
-    const by = this.#shared.writerOf(table, key, entry)
+    const by = this.#sharedTables.writerOf(table, key, entry)
     const hasValue = entry.state === State.value
     const value = hasValue ? this.#decode(entry) : undefined
-    const expiresAt = hasValue ? this.#shared.unixTime(entry.deadline) : undefined
+    const expiresAt = hasValue ? this.#sharedTables.toUnixTime(entry.deadline) : undefined
     for (const watcher of this.#watchers ?? []) watcher({ key, value, by, expiresAt })
-    for (const listener of listeners) this.#shared.peer.announcer.call(listener, this.name, [key, value, by, expiresAt])
+    for (const listener of listeners)
+      this.#sharedTables.peer.announcer.call(listener, this.name, [key, value, by, expiresAt])
   }
 }

@@ -51,7 +51,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   /** The name of this presence list. */
   readonly name: string
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
-  readonly #shared: SharedTables
+  readonly #sharedTables: SharedTables
   readonly #tracker: PresenceTracker
   /**
    * The entries by name. An entry whose session has ended is hidden until it is removed and its `leave` event is
@@ -62,8 +62,8 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
    * The cached number of visible names. It is recomputed after a {@link PeerSession} ends, because that can hide many
    * names.
    */
-  #size = 0
-  #countedAtSession = -1
+  #cachedSize = 0
+  #cachedEndedSessions = -1
 
   static {
     afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
@@ -83,7 +83,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   ) {
     super()
     this.name = name
-    this.#shared = shared
+    this.#sharedTables = shared
     this.#handles = handles
     this.#tracker = tracker
   }
@@ -101,9 +101,9 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
    * @throws A `TelepathineError` with code `ERR_KEY`, `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_OVERLOAD` or `ERR_STOPPED`.
    */
   track(name: string, meta?: M): End {
-    this.#shared.peer.checkName(name, 'name')
+    this.#sharedTables.peer.checkWriteName(name, 'name')
     if (name.includes('\0')) throw invalidArgument('name', name, 'a string without NUL', 'ERR_KEY')
-    const bytes = encodeValue(meta, this.#shared.peer.settings.maxValueBytes)
+    const bytes = encodeValue(meta, this.#sharedTables.peer.settings.maxValueBytes)
     return disposable(this.#tracker.track(this.name, name, bytes)) as End
   }
 
@@ -121,12 +121,12 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
 
   /** The number of names in {@link Presence.list}. A name with several entries is counted once. */
   get size(): number {
-    if (!this.#isCounted) {
-      this.#size = 0
-      for (const name of this.#entriesByName.keys()) if (this.#has(name)) this.#size++
-      this.#countedAtSession = this.#tracker.endedSessions
+    if (!this.#isSizeCached) {
+      this.#cachedSize = 0
+      for (const name of this.#entriesByName.keys()) if (this.#hasVisibleEntry(name)) this.#cachedSize++
+      this.#cachedEndedSessions = this.#tracker.endedSessionCount
     }
-    return this.#size
+    return this.#cachedSize
   }
 
   /**
@@ -149,35 +149,35 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
 
   /** @internal */
   *names(): IterableIterator<string> {
-    for (const name of this.#entriesByName.keys()) if (this.#has(name)) yield name
+    for (const name of this.#entriesByName.keys()) if (this.#hasVisibleEntry(name)) yield name
   }
 
   /** @internal */
-  joined(name: string, entry: PresenceEntry, session: PeerSession): void {
-    if (this.#isCounted && !this.#has(name)) this.#size++
+  addEntry(name: string, entry: PresenceEntry, session: PeerSession): void {
+    if (this.#isSizeCached && !this.#hasVisibleEntry(name)) this.#cachedSize++
     let entries = this.#entriesByName.get(name)
     if (entries === undefined) this.#entriesByName.set(name, (entries = new Map()))
     entries.set(entry as PresenceEntry<M>, session)
     if (this.#entriesByName.size === 1) this.#handles.updateRetention(this)
-    this.#report('join', name, entry)
+    this.#emitChange('join', name, entry)
   }
 
   /** @internal */
-  left(name: string, entry: PresenceEntry): void {
+  removeEntry(name: string, entry: PresenceEntry): void {
     const entries = this.#entriesByName.get(name)
-    const wasCounted = this.#isCounted && entries?.get(entry as PresenceEntry<M>)?.isOver === false
+    const wasCounted = this.#isSizeCached && entries?.get(entry as PresenceEntry<M>)?.isOver === false
     entries?.delete(entry as PresenceEntry<M>)
-    if (wasCounted && !this.#has(name)) this.#size--
+    if (wasCounted && !this.#hasVisibleEntry(name)) this.#cachedSize--
     if (entries?.size === 0) this.#entriesByName.delete(name)
     if (this.#entriesByName.size === 0) this.#handles.updateRetention(this)
-    this.#report('leave', name, entry)
+    this.#emitChange('leave', name, entry)
   }
 
-  get #isCounted(): boolean {
-    return this.#countedAtSession === this.#tracker.endedSessions
+  get #isSizeCached(): boolean {
+    return this.#cachedEndedSessions === this.#tracker.endedSessionCount
   }
 
-  #has(name: string): boolean {
+  #hasVisibleEntry(name: string): boolean {
     for (const { isOver } of this.#entriesByName.get(name)?.values() ?? []) if (!isOver) return true
     return false
   }
@@ -187,12 +187,12 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     for (const name of this.names()) yield [name, this.get(name).map(({ peer, meta }) => ({ peer, meta }))]
   }
 
-  #report(event: 'join' | 'leave', name: string, entry: PresenceEntry): void {
-    this.#shared.changed('presence', this.name, name)
+  #emitChange(event: 'join' | 'leave', name: string, entry: PresenceEntry): void {
+    this.#sharedTables.notifyWatchers('presence', this.name, name)
     if (this.listenerCount(event) === 0) return
-    this.#shared.defer(() => {
+    this.#sharedTables.defer(() => {
       for (const listener of this.rawListeners(event))
-        this.#shared.peer.announcer.call(listener, this.name, [name, entry])
+        this.#sharedTables.peer.announcer.call(listener, this.name, [name, entry])
     })
   }
 }
@@ -209,11 +209,11 @@ export interface PresenceTrackerDeps {
   name(): string
   now(): number
   /** Called when the local log has changed. */
-  wrote(): void
+  onLocalWrite(): void
   /** Calls `run` once after `ms`; returns a function that cancels it. */
   after(ms: number, run: () => void): () => void
   /** Finds or creates the presence list with this name. */
-  list(name: string): Presence
+  getList(name: string): Presence
   decode(peer: string, value: BorrowedBytes): unknown
 }
 
@@ -234,19 +234,19 @@ interface PeerEntries extends PeerSession {
  */
 export class PresenceTracker {
   /** The number of sessions that have ended while they had entries. */
-  endedSessions = 0
+  endedSessionCount = 0
   readonly #deps: PresenceTrackerDeps
-  readonly #local: PeerEntries = { peer: '', isOver: false, entries: new Map() }
+  readonly #localSession: PeerEntries = { peer: '', isOver: false, entries: new Map() }
   /** The current sessions of the other live peers, by peer name. */
-  readonly #live = new Map<string, PeerEntries>()
+  readonly #liveSessions = new Map<string, PeerEntries>()
   /**
    * The presence keys of other peers, live or not, so that restoring a returning peer's entries doesn't require
    * scanning its whole log.
    */
-  readonly #keys = new Map<string, Set<string>>()
+  readonly #keysByPeer = new Map<string, Set<string>>()
   readonly #slices = new Slices()
   #cancelSlice: (() => void) | undefined
-  #count = 0
+  #lastSequenceNumber = 0
 
   constructor(deps: PresenceTrackerDeps) {
     this.#deps = deps
@@ -254,25 +254,25 @@ export class PresenceTracker {
 
   /** The number of entries from live peers, including this one. */
   get size(): number {
-    let { size } = this.#local.entries
-    for (const { entries } of this.#live.values()) size += entries.size
+    let { size } = this.#localSession.entries
+    for (const { entries } of this.#liveSessions.values()) size += entries.size
     return size
   }
 
   track(list: string, name: string, value: BorrowedBytes): () => void {
     const { gossip } = this.#deps
-    const key = `${presencePrefix}${list}\0${name}\0${++this.#count}`
+    const key = `${presencePrefix}${list}\0${name}\0${++this.#lastSequenceNumber}`
     gossip.set(key, value, undefined, this.#deps.now())
-    this.#deps.wrote()
-    this.#join(this.#local, key, value)
+    this.#deps.onLocalWrite()
+    this.#addEntry(this.#localSession, key, value)
     return () => {
       if (!gossip.delete(key, this.#deps.now())) return
-      this.#deps.wrote()
-      this.#leave(this.#local, key)
+      this.#deps.onLocalWrite()
+      this.#removeEntry(this.#localSession, key)
     }
   }
 
-  notices(batch: readonly Notice[]): void {
+  handleNotices(batch: readonly Notice[]): void {
     for (const notice of batch) {
       switch (notice.kind) {
         case 'set':
@@ -294,29 +294,29 @@ export class PresenceTracker {
 
   /** Forgets all other peers when this peer stops. */
   stop(): void {
-    for (const peer of this.#live.keys()) this.#endSession(peer)
-    this.#keys.clear()
+    for (const peer of this.#liveSessions.keys()) this.#endSession(peer)
+    this.#keysByPeer.clear()
     this.#slices.runToCompletion()
     this.#cancelSlice?.()
     this.#cancelSlice = undefined
   }
 
   #onSet(peer: string, key: string, value: BorrowedBytes): void {
-    let keys = this.#keys.get(peer)
-    if (keys === undefined) this.#keys.set(peer, (keys = new Set()))
+    let keys = this.#keysByPeer.get(peer)
+    if (keys === undefined) this.#keysByPeer.set(peer, (keys = new Set()))
     keys.add(key)
-    this.#change(peer, (session) => this.#join(session, key, value))
+    this.#applyInOrder(peer, (session) => this.#addEntry(session, key, value))
   }
 
   #onDelete(peer: string, key: string): void {
-    const keys = this.#keys.get(peer)
-    if (keys?.delete(key) === true && keys.size === 0) this.#keys.delete(peer)
-    this.#change(peer, (session) => this.#leave(session, key))
+    const keys = this.#keysByPeer.get(peer)
+    if (keys?.delete(key) === true && keys.size === 0) this.#keysByPeer.delete(peer)
+    this.#applyInOrder(peer, (session) => this.#removeEntry(session, key))
   }
 
   /** Changes a live peer's entry, after any tasks that are already queued for that peer. */
-  #change(peer: string, change: (session: PeerEntries) => void): void {
-    const session = this.#live.get(peer)
+  #applyInOrder(peer: string, change: (session: PeerEntries) => void): void {
+    const session = this.#liveSessions.get(peer)
     if (session === undefined) return
     if (this.#slices.has(peer)) this.#slices.add(() => change(session), peer)
     else change(session)
@@ -324,42 +324,44 @@ export class PresenceTracker {
 
   /** Marks a peer as alive. If it was alive before, its entries are still known and are restored after a delay. */
   #startSession(peer: string): void {
-    const session: PeerEntries = this.#live.get(peer) ?? { peer, isOver: false, entries: new Map() }
-    this.#live.set(peer, session)
-    const known = [...(this.#keys.get(peer) ?? [])]
+    const session: PeerEntries = this.#liveSessions.get(peer) ?? { peer, isOver: false, entries: new Map() }
+    this.#liveSessions.set(peer, session)
+    const known = [...(this.#keysByPeer.get(peer) ?? [])]
     if (known.length === 0) return
     session.cancelRestore?.()
-    session.cancelRestore = this.#deps.after(restoreDelayMs, () => this.#add(this.#joinAll(session, known), peer))
+    session.cancelRestore = this.#deps.after(restoreDelayMs, () =>
+      this.#enqueueTask(this.#restoreEntries(session, known), peer),
+    )
   }
 
-  *#joinAll(session: PeerEntries, keys: readonly string[]): Steps {
+  *#restoreEntries(session: PeerEntries, keys: readonly string[]): Steps {
     const { gossip, now } = this.#deps
     for (const key of keys) {
       const value = gossip.view.get(session.peer, key, now())?.value
-      if (value !== undefined) this.#join(session, key, value)
+      if (value !== undefined) this.#addEntry(session, key, value)
       yield
     }
   }
 
   #endSession(peer: string): void {
-    const session = this.#live.get(peer)
+    const session = this.#liveSessions.get(peer)
     if (session === undefined) return
-    this.#live.delete(peer)
+    this.#liveSessions.delete(peer)
     session.isOver = true
     session.cancelRestore?.()
     if (session.entries.size === 0) return
-    this.endedSessions++
-    this.#add(this.#leaveAll(session), peer)
+    this.endedSessionCount++
+    this.#enqueueTask(this.#removeAllEntries(session), peer)
   }
 
-  *#leaveAll(session: PeerEntries): Steps {
+  *#removeAllEntries(session: PeerEntries): Steps {
     for (const key of session.entries.keys()) {
-      this.#leave(session, key)
+      this.#removeEntry(session, key)
       yield
     }
   }
 
-  #add(steps: Steps, peer: string): void {
+  #enqueueTask(steps: Steps, peer: string): void {
     this.#slices.add(steps, peer)
     this.#cancelSlice ??= this.#deps.after(0, this.#runSlice)
   }
@@ -371,23 +373,23 @@ export class PresenceTracker {
     this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)
   }
 
-  #join(session: PeerEntries, key: string, value: BorrowedBytes): void {
+  #addEntry(session: PeerEntries, key: string, value: BorrowedBytes): void {
     const { peer, entries } = session
     if (session.isOver || entries.has(key)) return
     const parsed = parseKey(key)
     if (parsed === undefined) return
     const meta = this.#deps.decode(peer, value)
-    const entry = session === this.#local ? createLocalEntry(this.#deps, meta) : { peer, meta }
+    const entry = session === this.#localSession ? createLocalEntry(this.#deps, meta) : { peer, meta }
     entries.set(key, entry)
-    this.#deps.list(parsed.list).joined(parsed.name, entry, session)
+    this.#deps.getList(parsed.list).addEntry(parsed.name, entry, session)
   }
 
-  #leave({ entries }: PeerEntries, key: string): void {
+  #removeEntry({ entries }: PeerEntries, key: string): void {
     const entry = entries.get(key)
     if (entry === undefined) return
     entries.delete(key)
     const { list, name } = parseKey(key) as ParsedKey
-    this.#deps.list(list).left(name, entry)
+    this.#deps.getList(list).removeEntry(name, entry)
   }
 }
 

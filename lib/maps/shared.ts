@@ -11,7 +11,7 @@ import { Counter } from './counter.js'
 import { HandleCache } from './handles.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, PresenceTracker } from './presence.js'
-import { SharedTables, type SharingPeer } from './shared-tables.js'
+import { SharedTables, type SharedDataDeps } from './shared-tables.js'
 
 /** Reading a counter takes about as long as this many steps of encoding a response. */
 const stepsPerCounter = 48
@@ -37,19 +37,19 @@ export class SharedRegistry implements PeerObserver {
   )
 
   /** @param deleted called when another peer has deleted a key that it had adopted with `believe` */
-  constructor(peer: SharingPeer, deleted: (key: string) => void) {
+  constructor(peer: SharedDataDeps, onBeliefDeleted: (key: string) => void) {
     this.tables = new SharedTables(peer, {
-      attach: (table, change) => {
+      onTableChange: (table, change) => {
         const handles = table.prefix[1] === 'M' ? this.#maps : table.prefix[1] === 'C' ? this.#counters : undefined
-        handles?.find(table.name)?.attach(change === 'added' ? table : undefined)
+        handles?.find(table.name)?.setTable(change === 'added' ? table : undefined)
       },
-      changed: (table, row) => {
+      onRowChange: (table, row) => {
         // Only strongly held maps need to be notified, because a weakly held one has no listeners.
-        if (table.prefix[1] === 'M') this.#maps.retained.get(table.name)?.changed(table, row)
-        else if (table.prefix[1] === 'C') this.#counters.find(table.name)?.changed()
+        if (table.prefix[1] === 'M') this.#maps.retained.get(table.name)?.handleChange(table, row)
+        else if (table.prefix[1] === 'C') this.#counters.find(table.name)?.handleChange()
         else if (table === this.#beliefDeletions) {
           const key = table.keyAt(row)
-          this.tables.defer(() => deleted(key))
+          this.tables.defer(() => onBeliefDeleted(key))
         }
       },
     })
@@ -57,9 +57,9 @@ export class SharedRegistry implements PeerObserver {
       gossip: peer.gossip,
       name: () => peer.name,
       now: () => peer.clock.now(),
-      wrote: () => peer.host.kick(),
+      onLocalWrite: () => peer.host.kick(),
       after: (ms, run) => peer.clock.after(ms, run),
-      list: (name) => this.#presences.open(name),
+      getList: (name) => this.#presences.open(name),
       decode: (from, value) => this.tables.decode(value, 0, from),
     })
     this.#store = peer.gossip.tables
@@ -147,11 +147,11 @@ export class SharedRegistry implements PeerObserver {
     if (table === undefined || entry === undefined) return undefined
     const { record, deadline } = entry
     const value = record.length > maxBytes ? undefined : this.tables.decode(record, recordHeaderBytes)
-    return { value, bytes: record.length, version: readTimestamp(record), expiresAt: this.tables.unixTime(deadline) }
+    return { value, bytes: record.length, version: readTimestamp(record), expiresAt: this.tables.toUnixTime(deadline) }
   }
 
   /** Number of entries of each kind. */
-  census(): { map: number; counter: number; presence: number } {
+  countEntries(): { map: number; counter: number; presence: number } {
     const count = (kind: 'M' | 'C'): number => [...this.#store.ofKind(kind)].reduce((sum, { size }) => sum + size, 0)
     return { map: count('M'), counter: count('C'), presence: this.presenceTracker.size }
   }
@@ -164,15 +164,15 @@ export class SharedRegistry implements PeerObserver {
   // ---- hooks for the peer
 
   /** Returns the timestamp of the latest deletion of a key adopted with `believe`, or 0 if none is remembered. */
-  getDeletionTimestamp(key: string): number {
+  getBeliefDeletionTimestamp(key: string): number {
     const entry = this.#beliefDeletions.isEmpty ? undefined : this.tables.read(this.#beliefDeletions, key)
     return entry === undefined ? 0 : readTimestamp(entry.record)
   }
 
   /** Deletes a key on all peers that have adopted it with `believe`. `timestamp` is that of the deleted value. */
-  rememberDeletion(key: string, timestamp: number): void {
+  recordBeliefDeletion(key: string, timestamp: number): void {
     try {
-      this.tables.deleteAbove(this.#beliefDeletions, key, beliefTombstoneTtlMs, timestamp)
+      this.tables.deleteAfterTimestamp(this.#beliefDeletions, key, beliefTombstoneTtlMs, timestamp)
     } catch (error) {
       this.tables.peer.announcer.report(error)
     }
@@ -194,7 +194,7 @@ export class SharedRegistry implements PeerObserver {
   }
 
   notices(batch: readonly Notice[]): void {
-    this.presenceTracker.notices(batch)
+    this.presenceTracker.handleNotices(batch)
     const { growthMonitor } = this.tables
     // Check a founder immediately, because it has no members to wait for, and may be a short-lived job that is about to
     // exit.

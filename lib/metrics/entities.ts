@@ -1,5 +1,5 @@
 import type { EntityStats } from '../work/routing/entity-stats.js'
-import { otherService } from '../work/stats.js'
+import { otherServicesLabel } from '../work/stats.js'
 import { type Family, gauge } from './families.js'
 
 /** Maximum number of entity types that get their own label value. The rest are grouped under `_other`. */
@@ -11,7 +11,7 @@ export function entityFamilies(types: () => ReadonlyMap<string, () => EntityStat
     gauge(name, help, ['entity'], () => {
       const sums = new Map<string, number>()
       for (const [type, read] of types() ?? []) {
-        const label = sums.size < maxTypeLabels ? type : otherService
+        const label = sums.size < maxTypeLabels ? type : otherServicesLabel
         sums.set(label, (sums.get(label) ?? 0) + read()[field])
       }
       return Array.from(sums, ([entity, sum]) => [{ entity }, sum] as const)

@@ -10,13 +10,13 @@ const nsPerSecond = 1e9
 
 /** Measures the delay and the utilisation of the event loop, from `start` to `stop`. */
 export class EventLoopMonitor {
-  #current: IntervalHistogram | undefined
-  #previous: IntervalHistogram | undefined
+  #currentWindow: IntervalHistogram | undefined
+  #previousWindow: IntervalHistogram | undefined
   #timer: NodeJS.Timeout | undefined
-  #utilisationAtStart: EventLoopUtilization | undefined
+  #utilizationAtStart: EventLoopUtilization | undefined
   /** The sample count and total delay of all windows before the current and previous ones. */
-  #count = 0
-  #sum = 0
+  #pastSampleCount = 0
+  #pastDelaySum = 0
   /**
    * The highest sum reported so far. A timer that fires early lowers the mean, and a decreasing sum would look like a
    * counter reset.
@@ -24,15 +24,15 @@ export class EventLoopMonitor {
   #reportedSum = 0
 
   start(): void {
-    this.#utilisationAtStart = performance.eventLoopUtilization()
-    this.#current = startHistogram()
-    this.#timer = setInterval(() => this.#nextWindow(), windowMs).unref()
+    this.#utilizationAtStart = performance.eventLoopUtilization()
+    this.#currentWindow = startHistogram()
+    this.#timer = setInterval(() => this.#rotateWindows(), windowMs).unref()
   }
 
   stop(): void {
     clearInterval(this.#timer)
-    this.#current?.disable()
-    this.#previous?.disable()
+    this.#currentWindow?.disable()
+    this.#previousWindow?.disable()
   }
 
   get families(): Family[] {
@@ -42,37 +42,39 @@ export class EventLoopMonitor {
         help: 'Event loop delay, as quantiles over the last 30 to 60 s.',
         type: 'summary',
         labels: [],
-        read: () => unlabeled(this.#quantiles()),
+        read: () => unlabeled(this.#computeQuantiles()),
       },
       counter('event_loop_active_seconds_total', 'Time the event loop has been busy since HTTP started.', [], () =>
-        unlabeled(performance.eventLoopUtilization(this.#utilisationAtStart).active / 1_000),
+        unlabeled(performance.eventLoopUtilization(this.#utilizationAtStart).active / 1_000),
       ),
     ]
   }
 
-  #nextWindow(): void {
-    const ending = this.#current
-    this.#count += this.#previous?.count ?? 0
-    this.#sum += totalDelaySeconds(this.#previous)
-    this.#previous = ending
-    this.#current = startHistogram()
+  #rotateWindows(): void {
+    const ending = this.#currentWindow
+    this.#pastSampleCount += this.#previousWindow?.count ?? 0
+    this.#pastDelaySum += totalDelaySeconds(this.#previousWindow)
+    this.#previousWindow = ending
+    this.#currentWindow = startHistogram()
     // The windows overlap. The old one has yet to record a stall that delayed this timer, and the new one records
     // nothing before its first tick.
     setTimeout(() => setImmediate(() => ending?.disable()), resolutionMs).unref()
   }
 
-  #quantiles(): Quantiles {
-    const windows = [this.#previous, this.#current].filter((window) => window !== undefined && window.count > 0)
+  #computeQuantiles(): Quantiles {
+    const windows = [this.#previousWindow, this.#currentWindow].filter(
+      (window) => window !== undefined && window.count > 0,
+    )
     const worst = (quantile: number): number =>
       Math.max(0, ...windows.map((window) => toDelaySeconds(window?.percentile(quantile * 100) ?? 0)))
-    const count = (this.#previous?.count ?? 0) + (this.#current?.count ?? 0)
+    const count = (this.#previousWindow?.count ?? 0) + (this.#currentWindow?.count ?? 0)
     this.#reportedSum = Math.max(
       this.#reportedSum,
-      this.#sum + totalDelaySeconds(this.#previous) + totalDelaySeconds(this.#current),
+      this.#pastDelaySum + totalDelaySeconds(this.#previousWindow) + totalDelaySeconds(this.#currentWindow),
     )
     return {
       quantiles: new Map(quantiles.map((quantile) => [quantile, worst(quantile)])),
-      count: this.#count + count,
+      count: this.#pastSampleCount + count,
       sum: this.#reportedSum,
     }
   }

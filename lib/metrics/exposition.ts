@@ -6,7 +6,7 @@ import {
   type MetricValueWithName,
   Registry,
 } from 'prom-client'
-import type { Families, Family, HistogramFamily, SummaryFamily } from './families.js'
+import type { MetricFamilies, Family, HistogramFamily, SummaryFamily } from './families.js'
 
 /** Metrics in the Prometheus text exposition format. */
 export interface Exposition {
@@ -20,7 +20,7 @@ export interface Exposition {
 let processMetrics: Registry | undefined
 
 /** Renders a peer's metrics. `withProcess` adds prom-client's default metrics for the Node.js process. */
-export async function renderMetrics(families: Families, withProcess: boolean): Promise<Exposition> {
+export async function renderMetrics(families: MetricFamilies, withProcess: boolean): Promise<Exposition> {
   // Use a new registry, because the global one belongs to the application, and a reused one would keep values from
   // stopped peers.
   const registry = new Registry()
@@ -51,18 +51,18 @@ async function register(registry: Registry, family: Family): Promise<void> {
       return
     }
     default:
-      registerCounts(registry, family)
+      registerPrecomputed(registry, family)
   }
 }
 
-type Value = MetricValueWithName<string>
+type MetricSample = MetricValueWithName<string>
 
 /**
  * Registers a histogram or summary from precomputed counts. prom-client's own classes take individual observations,
  * which cost a microsecond per call. Its only public API for counts is `aggregate`, which takes the format of
  * `getMetricsAsJSON()`.
  */
-function registerCounts(registry: Registry, family: HistogramFamily | SummaryFamily): void {
+function registerPrecomputed(registry: Registry, family: HistogramFamily | SummaryFamily): void {
   const { name, help, type } = family
   const values = family.type === 'histogram' ? bucketSamples(family) : quantileSamples(family)
   const counted = AggregatorRegistry.aggregate([[{ name, help, type, aggregator: 'first', values }]])
@@ -70,7 +70,7 @@ function registerCounts(registry: Registry, family: HistogramFamily | SummaryFam
   if (metric !== undefined) registry.registerMetric(metric)
 }
 
-function bucketSamples({ name, read }: HistogramFamily): Value[] {
+function bucketSamples({ name, read }: HistogramFamily): MetricSample[] {
   return Array.from(read(), ([labels, { bounds, counts, sum }]) => {
     let count = 0
     const buckets = counts.map((inBucket, i) => {
@@ -81,7 +81,7 @@ function bucketSamples({ name, read }: HistogramFamily): Value[] {
   }).flat()
 }
 
-function quantileSamples({ name, read }: SummaryFamily): Value[] {
+function quantileSamples({ name, read }: SummaryFamily): MetricSample[] {
   return Array.from(read(), ([labels, { quantiles, sum, count }]) => {
     const values = Array.from(quantiles, ([quantile, value]) => {
       return { metricName: name, labels: { ...labels, quantile }, value }
@@ -90,7 +90,7 @@ function quantileSamples({ name, read }: SummaryFamily): Value[] {
   }).flat()
 }
 
-function sumAndCountSamples(name: string, labels: Value['labels'], sum: number, count: number): Value[] {
+function sumAndCountSamples(name: string, labels: MetricSample['labels'], sum: number, count: number): MetricSample[] {
   return [
     { metricName: `${name}_sum`, labels, value: sum },
     { metricName: `${name}_count`, labels, value: count },

@@ -53,7 +53,7 @@ export interface SummaryFamily extends FamilyMetadata {
 export type Family = CounterFamily | GaugeFamily | HistogramFamily | SummaryFamily
 
 /** The metric families of one peer. Each component adds its own. */
-export class Families {
+export class MetricFamilies {
   readonly #all = new Set<Family>()
 
   /** Adds families. Returns a function that removes them. */
@@ -71,8 +71,8 @@ export class Families {
 }
 
 /** Returns a peer's metric families. They exist even without HTTP, so components can add theirs at any time. */
-export function getMetricFamilies(port: PeerPort): Families {
-  return port.getOrCreate(Families, () => new Families())
+export function getMetricFamilies(port: PeerPort): MetricFamilies {
+  return port.getOrCreate(MetricFamilies, () => new MetricFamilies())
 }
 
 /** Creates a counter named `telepathine_<name>`. */

@@ -12,7 +12,7 @@ export function peerFamilies(counters: Counters): Family[] {
   return [
     ...membershipFamilies(counters, census),
     ...stateFamilies(counters, census),
-    ...updateFamilies(counters),
+    ...replicationFamilies(counters),
     ...networkFamilies(counters),
   ]
 }
@@ -48,17 +48,19 @@ function stateFamilies(counters: Counters, census: Counters['census']): Family[]
       const { own, others } = census()
       return byLabel('owner', { self: own.eventBytes, others: others.eventBytes })
     }),
-    counter('updates_total', 'Keys and events that this peer wrote.', ['kind'], () => byLabel('kind', counters.own)),
+    counter('updates_total', 'Keys and events that this peer wrote.', ['kind'], () =>
+      byLabel('kind', counters.localWrites),
+    ),
     counter(
       'heard_total',
       'Keys and events received from other peers. The missed series counts events dropped because of a limit.',
       ['kind'],
-      () => byLabel('kind', counters.heard),
+      () => byLabel('kind', counters.remoteWrites),
     ),
   ]
 }
 
-function updateFamilies({ view, delays }: Counters): Family[] {
+function replicationFamilies({ view, replicationLatency }: Counters): Family[] {
   return [
     gauge('pending_bytes', 'Bytes of local updates waiting to be sent.', [], () => unlabeled(view.stats.pendingBytes)),
     gauge('send_limit_bytes_per_second', 'Rate at which flow control lets this peer send its own updates.', [], () =>
@@ -80,7 +82,7 @@ function updateFamilies({ view, delays }: Counters): Family[] {
       () => unlabeled(view.stats.lagMs / 1_000),
     ),
     histogram('update_delay_seconds', 'Time from a set on another peer until the value arrived on this peer.', [], () =>
-      unlabeled(delays),
+      unlabeled(replicationLatency),
     ),
     gauge('differences', 'Suspected gaps in updates that are being repaired.', [], () =>
       unlabeled(view.stats.differences),
@@ -111,7 +113,7 @@ function networkFamilies(counters: Counters): Family[] {
     })
   }
   const protocols = (unit: 'messages' | 'bytes', direction: 'sent' | 'received') => () => {
-    const { udp, tcp } = byProtocol(counters.traffic, unit, direction)
+    const { udp, tcp } = trafficByProtocol(counters.traffic, unit, direction)
     return byLabel('protocol', { udp, tcp })
   }
   return [
@@ -163,7 +165,7 @@ function networkFamilies(counters: Counters): Family[] {
   ]
 }
 
-function byProtocol(
+function trafficByProtocol(
   traffic: Counters['traffic'],
   unit: 'messages' | 'bytes',
   direction: 'sent' | 'received',

@@ -22,7 +22,9 @@ export function problemFamilies(problems: Problems): Family[] {
 function* lossSamples(problems: Problems): Iterable<readonly [Labels, number]> {
   const sums = [...problems.losses.values()]
   for (const [what, codes] of Object.entries(lossCodes)) {
-    const counts = sums.filter((sum) => sum.what === what).map(({ code, count }) => [code, count] as const)
+    const counts = sums
+      .filter((sum) => sum.what === what)
+      .map(({ code, recordReport }) => [code, recordReport] as const)
     for (const [code, count] of withZeros(counts, codes)) yield [{ what, code }, count]
   }
 }

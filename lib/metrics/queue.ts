@@ -1,5 +1,5 @@
 import type { QueueInfo } from '../work/index.js'
-import { otherService } from '../work/stats.js'
+import { otherServicesLabel } from '../work/stats.js'
 import { type Family, gauge, type Labels, unlabeled } from './families.js'
 
 /** Maximum number of job names that get their own `service` label value. The rest are grouped under `_other`. */
@@ -28,7 +28,7 @@ export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefi
 function jobCounts(queues: readonly QueueInfo[]): (readonly [Labels, number])[] {
   const sums = new Map<string, readonly [Labels, number]>()
   queues.forEach((queue, at) => {
-    const service = at < maxServiceLabels ? queue.name : otherService
+    const service = at < maxServiceLabels ? queue.name : otherServicesLabel
     for (const state of states) {
       const key = `${state} ${service}`
       const count = queue[state]

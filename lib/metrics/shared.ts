@@ -5,7 +5,7 @@ import { counter, byLabel, type Family, gauge, unlabeled } from './families.js'
 export function sharedFamilies(shared: SharedRegistry): Family[] {
   return [
     gauge('shared_entries', 'Shared map keys, counter shares and presence entries.', ['kind'], () =>
-      byLabel('kind', shared.census()),
+      byLabel('kind', shared.countEntries()),
     ),
     gauge('shared_bytes', 'Size of the values in shared maps and counters, and of their tombstones.', ['kind'], () =>
       byLabel('kind', { value: shared.stats.valueBytes, deletion: shared.stats.deletionBytes }),

@@ -1,5 +1,5 @@
 import { isSystemName } from '../peer/names.js'
-import { otherService, type OutcomeCounts } from '../work/stats.js'
+import { otherServicesLabel, type OutcomeCounts } from '../work/stats.js'
 import type { MessageRouter } from '../work/wire/message-router.js'
 import { counter, type Family, gauge, histogram, type Labels, unlabeled } from './families.js'
 import { callCodes, enqueueCodes, serveCodes, namesWithoutCounts, withZeros } from './zeros.js'
@@ -19,9 +19,11 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'calls_total',
       'Finished calls from this peer, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomes(called(), callCodes),
+      () => outcomeSamples(called(), callCodes),
     ),
-    histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () => durations(called())),
+    histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () =>
+      durationSamples(called()),
+    ),
     gauge('calls_pending', 'Calls from this peer in progress.', [], () => unlabeled(router()?.client.pending ?? 0)),
     counter(
       'call_retries_total',
@@ -39,24 +41,26 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'serves_total',
       'Calls to this peer that finished or were rejected, by outcome.',
       ['service', 'outcome'],
-      () => outcomes(served(), serveCodes, servedNames(router())),
+      () => outcomeSamples(served(), serveCodes, listServedServices(router())),
     ),
     counter('pushes_dropped_total', 'Pushes that this peer accepted but never started.', [], () =>
       unlabeled(router()?.server.counts.dropped ?? 0),
     ),
-    histogram('serve_duration_seconds', 'Duration of handlers.', ['service'], () => durations(served())),
-    gauge('serve_running', 'Running handlers.', ['service'], () => perService(router(), ({ running }) => running)),
+    histogram('serve_duration_seconds', 'Duration of handlers.', ['service'], () => durationSamples(served())),
+    gauge('serve_running', 'Running handlers.', ['service'], () =>
+      perServiceSamples(router(), ({ running }) => running),
+    ),
     gauge('serve_queued', 'Calls to this peer that are waiting for a handler.', ['service'], () =>
-      perService(router(), ({ waiting }) => waiting),
+      perServiceSamples(router(), ({ waiting }) => waiting),
     ),
     gauge('serve_concurrency', 'Maximum number of concurrent handlers.', ['service'], () =>
-      perService(router(), ({ concurrency }) => concurrency),
+      perServiceSamples(router(), ({ concurrency }) => concurrency),
     ),
     counter(
       'enqueues_total',
       'Jobs that this peer enqueued, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomes(router()?.durable?.producer.enqueued.services ?? new Map(), enqueueCodes),
+      () => outcomeSamples(router()?.durable?.producer.enqueueOutcomes.services ?? new Map(), enqueueCodes),
     ),
     gauge('serve_held_bytes', 'Input bytes of calls that are waiting or being received.', [], () =>
       unlabeled(router()?.server.counts.heldBytes ?? 0),
@@ -69,7 +73,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
 }
 
 /** @param expected services that are exported even before their first call */
-function* outcomes(
+function* outcomeSamples(
   services: OutcomeCounts['services'],
   codes: readonly string[],
   expected: readonly string[] = [],
@@ -81,23 +85,23 @@ function* outcomes(
   }
 }
 
-function servedNames(router: MessageRouter | undefined): string[] {
+function listServedServices(router: MessageRouter | undefined): string[] {
   return [...(router?.server.services.keys() ?? [])].filter((service) => !isSystemName(service))
 }
 
-function durations(services: OutcomeCounts['services']) {
+function durationSamples(services: OutcomeCounts['services']) {
   return Array.from(services, ([service, { seconds }]) => [{ service }, seconds] as const)
 }
 
 /** Returns one sample for each service that this peer serves. */
-function perService(
+function perServiceSamples(
   router: MessageRouter | undefined,
   select: (slots: { readonly running: number; readonly waiting: number; readonly concurrency: number }) => number,
 ): (readonly [Labels, number])[] {
   const sums = new Map<string, number>()
   for (const [service, served] of router?.server.services ?? []) {
     if (isSystemName(service)) continue
-    const name = sums.has(service) || sums.size < maxServiceLabels ? service : otherService
+    const name = sums.has(service) || sums.size < maxServiceLabels ? service : otherServicesLabel
     sums.set(name, (sums.get(name) ?? 0) + select(served.slots))
   }
   return Array.from(sums, ([service, sum]) => [{ service }, sum] as const)

@@ -4,7 +4,7 @@
  */
 import { errorCodes, type ErrorCode } from '../common/errors.js'
 import type { LossKind } from '../common/warnings.js'
-import { otherService } from '../work/stats.js'
+import { otherServicesLabel } from '../work/stats.js'
 
 /** The codes for invalid arguments, which are thrown before a call is counted. */
 const argumentCodes: ReadonlySet<ErrorCode> = new Set(['ERR_PORT', 'ERR_ADDRESS', 'ERR_KEY', 'ERR_OPTION'])
@@ -62,6 +62,6 @@ export function namesWithoutCounts(
 ): string[] {
   const missing = [...expected].filter((name) => !counted.has(name))
   const freeSlots = Math.max(0, max - counted.size)
-  const names = missing.length > freeSlots ? [...missing.slice(0, freeSlots), otherService] : missing
+  const names = missing.length > freeSlots ? [...missing.slice(0, freeSlots), otherServicesLabel] : missing
   return [...new Set(names)].filter((name) => !counted.has(name))
 }

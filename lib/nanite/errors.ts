@@ -54,7 +54,7 @@ export class PeerErrorReporter {
     if (error instanceof LostPushError) {
       const { code, type: subject, message: cause } = error
       const remedy = 'a listener for the error event receives each one, and can push it again'
-      this.#reporter.report({ code, subject, cause, remedy, reportLostMessages: 'pushes', isHandled })
+      this.#reporter.report({ code, subject, cause, remedy, lossKind: 'pushes', isHandled })
     } else if (!isHandled) warnUnhandledError(error, this.#reporter)
     try {
       if (isHandled) outsideRequest(() => this.#peer.emit('error', error))

@@ -90,22 +90,22 @@ interface FileBroadcast {
  */
 export class FileExchange {
   readonly #peer: Telepathine
-  readonly #work: Dispatcher
+  readonly #dispatcher: Dispatcher
   readonly #settings: FileSettings
   /** The files being sent, keyed by offer ID. Bounded by {@link maxConcurrentSends}. */
   readonly #offeredFiles = new Map<string, OfferedFile>()
-  readonly #sending = new AdmissionQueue<() => void>(maxConcurrentSends, maxPendingFiles)
-  readonly #pending = new Set<Promise<unknown>>()
+  readonly #sendQueue = new AdmissionQueue<() => void>(maxConcurrentSends, maxPendingFiles)
+  readonly #pendingBroadcasts = new Set<Promise<unknown>>()
   /** The most recent pending broadcast for each combination of domain and destination. */
   readonly #latestBroadcasts = new Map<string, Promise<unknown>>()
   /** Functions that cancel the subscriptions. */
-  readonly #withdrawals = new Set<Withdraw>()
+  readonly #subscriptions = new Set<Withdraw>()
   #directory: Promise<SharedDirectory> | undefined
   #isServing = false
 
   constructor(peer: Telepathine, work: Dispatcher, settings: FileSettings) {
     this.#peer = peer
-    this.#work = work
+    this.#dispatcher = work
     this.#settings = settings
   }
 
@@ -114,7 +114,7 @@ export class FileExchange {
     const { domain = 'global', meta, timeout = defaultTimeoutMs, ...rest } = broadcastOptions.read(options)
     const destination = checkDestination(rest.destination ?? basename(path))
     const service = domainServiceName(domain)
-    if (this.#pending.size >= maxPendingFiles) {
+    if (this.#pendingBroadcasts.size >= maxPendingFiles) {
       throw new TelepathineError('ERR_OVERLOAD', `at most ${maxPendingFiles} files can be waiting to be sent`)
     }
     const broadcast = {
@@ -127,11 +127,11 @@ export class FileExchange {
     const key = JSON.stringify([domain, destination])
     const sent = this.#sendAfter(this.#latestBroadcasts.get(key), broadcast)
     this.#latestBroadcasts.set(key, sent)
-    this.#pending.add(sent)
+    this.#pendingBroadcasts.add(sent)
     try {
       return await sent
     } finally {
-      this.#pending.delete(sent)
+      this.#pendingBroadcasts.delete(sent)
       if (this.#latestBroadcasts.get(key) === sent) this.#latestBroadcasts.delete(key)
     }
   }
@@ -142,11 +142,11 @@ export class FileExchange {
     const directory = write ? this.#openDirectory() : undefined
     // If opening the directory fails, the error is reported to each sender instead.
     directory?.catch(() => undefined)
-    const withdraw = this.#work.serve(
+    const withdraw = this.#dispatcher.serve(
       domainServiceName(domain),
       async (offer, call) => {
         const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
-        const data = await this.#read(id, bytes, call)
+        const data = await this.#downloadFile(id, bytes, call)
         // Don't write a file whose call has ended, because it could overwrite a file that was sent later.
         const mayReplace = async (): Promise<boolean> => !call.signal.aborted
         await (await directory)?.write(destination, data, Date.now(), { mode, mayReplace })
@@ -156,15 +156,15 @@ export class FileExchange {
       },
       { concurrency: maxConcurrentReceives, queue: maxPendingFiles },
     )
-    this.#withdrawals.add(withdraw)
+    this.#subscriptions.add(withdraw)
     return (options) => {
-      this.#withdrawals.delete(withdraw)
+      this.#subscriptions.delete(withdraw)
       return withdraw(options)
     }
   }
 
   get isSending(): boolean {
-    return this.#pending.size > 0
+    return this.#pendingBroadcasts.size > 0
   }
 
   /**
@@ -172,8 +172,8 @@ export class FileExchange {
    */
   async stop(stop: LayerShutdown): Promise<void> {
     const grace = stop.graceMs
-    const sent = grace > 0 ? stop.wait([...this.#pending]) : undefined
-    await Promise.all([sent, ...Array.from(this.#withdrawals, (withdraw) => withdraw({ grace }))])
+    const sent = grace > 0 ? stop.wait([...this.#pendingBroadcasts]) : undefined
+    await Promise.all([sent, ...Array.from(this.#subscriptions, (withdraw) => withdraw({ grace }))])
   }
 
   #openDirectory(): Promise<SharedDirectory> {
@@ -191,23 +191,23 @@ export class FileExchange {
     await earlier?.catch(() => undefined)
     // The subscribers aren't known until the peer has joined.
     if (getPeerPort(this.#peer).isRunning) await this.#peer.joined()
-    await new Promise<void>((start) => this.#sending.enter(start) === 'run' && start())
+    await new Promise<void>((start) => this.#sendQueue.enter(start) === 'run' && start())
     try {
-      return await this.#send(broadcast)
+      return await this.#offerFile(broadcast)
     } finally {
-      this.#sending.release(undefined)?.()
+      this.#sendQueue.release(undefined)?.()
     }
   }
 
-  async #send({ path, service, destination, meta, timeout }: FileBroadcast): Promise<FileDelivery> {
+  async #offerFile({ path, service, destination, meta, timeout }: FileBroadcast): Promise<FileDelivery> {
     const id = randomBytes(16).toString('hex')
     const file = await OfferedFile.open(path, (bytes) => this.#checkSize(bytes))
     try {
       this.#offeredFiles.set(id, file)
-      this.#serve()
+      this.#serveOfferedFiles()
       const { bytes } = file
       const offer: FileOffer = { id, bytes, destination, meta: meta.decode(), mode: privateMode(file.mode) }
-      const { results, errors, missing } = await this.#work
+      const { results, errors, missing } = await this.#dispatcher
         .gather(service, offer, { ttl: timeout, allowEmpty: true })
         .result()
       const rejected = Array.from(errors, ([agent, error]) => ({ agent, reason: deliveryErrorCode(error) }))
@@ -220,9 +220,9 @@ export class FileExchange {
   }
 
   /** Serves the offered files to their receivers. */
-  #serve(): void {
+  #serveOfferedFiles(): void {
     if (this.#isServing) return
-    this.#work.serve(readServiceName, (id: unknown) => {
+    this.#dispatcher.serve(readServiceName, (id: unknown) => {
       const file = typeof id === 'string' ? this.#offeredFiles.get(id) : undefined
       if (file !== undefined) return file.chunks()
       throw new TelepathineError('ERR_KEY', 'this file is not being offered')
@@ -230,11 +230,11 @@ export class FileExchange {
     this.#isServing = true
   }
 
-  async #read(id: string, bytes: number, { from, signal }: Call): Promise<Buffer> {
+  async #downloadFile(id: string, bytes: number, { from, signal }: Call): Promise<Buffer> {
     await this.#waitForSender(from, signal)
     const chunks: Uint8Array[] = []
     let remaining = bytes
-    for await (const chunk of this.#work.stream(readServiceName, id, { target: from, signal })) {
+    for await (const chunk of this.#dispatcher.stream(readServiceName, id, { target: from, signal })) {
       if (!(chunk instanceof Uint8Array) || chunk.length === 0 || chunk.length > remaining) break
       chunks.push(chunk)
       remaining -= chunk.length
@@ -246,9 +246,9 @@ export class FileExchange {
   /** Waits until the sender's read service has been discovered, since its offer can arrive first. */
   async #waitForSender(from: string, signal: AbortSignal): Promise<void> {
     for (;;) {
-      const senders = this.#work.workers(readServiceName)
+      const senders = this.#dispatcher.workers(readServiceName)
       if (senders.some(({ peer }) => peer === from)) return
-      await this.#work.waitFor(readServiceName, { count: senders.length + 1, signal })
+      await this.#dispatcher.waitFor(readServiceName, { count: senders.length + 1, signal })
     }
   }
 

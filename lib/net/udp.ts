@@ -10,7 +10,7 @@ import type { Traffic, TransportHandlers } from './transport.js'
 const socketBufferBytes = 4 << 20
 
 /** Tolerance for datagrams from peers with a slightly larger `maxDatagramBytes`. */
-const slackBytes = 128
+const sizeToleranceBytes = 128
 
 export interface DatagramOptions {
   /** Maximum size of a datagram before encryption. */
@@ -38,8 +38,8 @@ export class DatagramSocket {
   readonly #family: 4 | 6
   readonly #options: DatagramOptions
   /** Hostnames with datagrams waiting for a DNS lookup. */
-  readonly #unresolved = new Set<string>()
-  #bound = false
+  readonly #resolvingHosts = new Set<string>()
+  #isBound = false
   #handlers: TransportHandlers | undefined
 
   /** @param family 6 also reaches IPv4, where the system supports mapped addresses */
@@ -63,7 +63,7 @@ export class DatagramSocket {
       this.#socket.close()
       throw error
     }
-    this.#bound = true
+    this.#isBound = true
     this.#socket.on('error', (error: NodeJS.ErrnoException) => {
       if (!packetLossCodes.has(error.code ?? '')) this.#handlers?.error(error)
     })
@@ -78,12 +78,12 @@ export class DatagramSocket {
   }
 
   /** Starts to deliver datagrams. */
-  serve(handlers: TransportHandlers): void {
+  startReceiving(handlers: TransportHandlers): void {
     const { traffic } = this.#options
     this.#handlers = handlers
     this.#socket.on('message', (bytes, { address, port }) => {
       const from = formatAddress(remoteHost(address), port)
-      const message = this.#open(bytes)
+      const message = this.#decodeDatagram(bytes)
       if ('cause' in message) {
         traffic.rejected++
         handlers.rejected(from, message.reason, message.cause)
@@ -96,9 +96,9 @@ export class DatagramSocket {
   }
 
   /** Returns the message in a datagram, or the reason for rejecting it. */
-  #open(bytes: Uint8Array): Uint8Array | RejectionReason {
+  #decodeDatagram(bytes: Uint8Array): Uint8Array | RejectionReason {
     const { seal, maxDatagramBytes } = this.#options
-    const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : sealOverheadBytes) + slackBytes
+    const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : sealOverheadBytes) + sizeToleranceBytes
     if (bytes.length > maxBytes) {
       return { cause: 'size', reason: `datagram of ${bytes.length} bytes, more than ${maxDatagramBytes}` }
     }
@@ -109,9 +109,9 @@ export class DatagramSocket {
   send(to: Destination, parts: readonly Uint8Array[]): void {
     if (to.family !== 0) return this.#transmit(to.host, to.port, parts, this.#onSent)
     const { addresses } = this.#options
-    this.#unresolved.add(to.host)
+    this.#resolvingHosts.add(to.host)
     addresses.resolve(to.host, this.#family, (host) => {
-      this.#unresolved.delete(to.host)
+      this.#resolvingHosts.delete(to.host)
       if (host === undefined) return
       this.#transmit(host, to.port, parts, (error: NodeJS.ErrnoException | null) => {
         this.#onSent(error)
@@ -124,20 +124,20 @@ export class DatagramSocket {
    * See `Transport.unsent`. A datagram is handed to the OS immediately, unless its hostname is still being resolved.
    */
   unsent({ host }: Destination): (() => boolean) | undefined {
-    return this.#unresolved.has(host) ? () => this.#unresolved.has(host) : undefined
+    return this.#resolvingHosts.has(host) ? () => this.#resolvingHosts.has(host) : undefined
   }
 
   /** Closes the socket, and resolves when its port is free. */
   async close(): Promise<void> {
-    if (!this.#bound) return
-    this.#bound = false
+    if (!this.#isBound) return
+    this.#isBound = false
     const closed = once(this.#socket, 'close')
     this.#socket.close()
     await closed
   }
 
   #transmit(host: string, port: number, parts: readonly Uint8Array[], sent: (error: Error | null) => void): void {
-    if (!this.#bound) return
+    if (!this.#isBound) return
     const { traffic, maxDatagramBytes, seal } = this.#options
     const mapped = this.#family === 6 && !host.includes(':') ? `::ffff:${host}` : host
     const length = parts.reduce((sum, part) => sum + part.length, 0)

@@ -45,7 +45,7 @@ export class SocketDirectory {
    */
   async withLock<T>(work: () => Promise<T>): Promise<T> {
     if (process.platform === 'win32') return work()
-    await this.#prepare()
+    await this.#createAndVerify()
     const lock = join(this.#path, '.opening')
     await acquireLock(lock)
     try {
@@ -55,7 +55,7 @@ export class SocketDirectory {
     }
   }
 
-  async #prepare(): Promise<void> {
+  async #createAndVerify(): Promise<void> {
     await mkdir(this.#path, { recursive: true, mode: 0o700 })
     this.#assertOwnedByUser(await (this.#isDefault ? lstat : stat)(this.#path))
   }

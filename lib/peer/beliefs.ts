@@ -24,7 +24,7 @@ export interface BeliefsDeps {
   /** Makes `joined()` wait until the returned function is called. */
   delayJoined(): () => void
   /** Returns the timestamp at which a peer that believes the key deleted it, or 0 if no deletion is remembered. */
-  deletionStamp(key: string): number
+  getDeletionTimestamp(key: string): number
   /** Called when a local key has changed. */
   onLocalWrite(): void
   /** Calls the user's handlers when an adopted value differs from the previous one. */
@@ -66,11 +66,11 @@ export class Beliefs {
   /** Starts adopting matching keys, including those already received. Returns a function that unsubscribes. */
   add(pattern: string, handler: BelieveHandler): () => void {
     const off = this.#topics.add(pattern, handler)
-    const searched = compilePattern(pattern) === undefined ? undefined : this.#deps.delayJoined()
+    const releaseJoined = compilePattern(pattern) === undefined ? undefined : this.#deps.delayJoined()
     // Known keys are adopted in a microtask, so that the handler is not called before `add` returns.
     queueMicrotask(() => {
-      if (searched === undefined) this.#adoptLatest(pattern)
-      else this.#scheduleAdoption(this.#believedKeys(this.#deps.gossip.view.peers('all')), searched)
+      if (releaseJoined === undefined) this.#adoptLatest(pattern)
+      else this.#scheduleAdoption(this.#believedKeys(this.#deps.gossip.view.peers('all')), releaseJoined)
     })
     return off
   }
@@ -129,7 +129,7 @@ export class Beliefs {
     const now = clock.now()
     const own = gossip.view.get(gossip.view.name, storedKey(key), now)?.value
     if (own && !isLater(value, own)) return
-    if (readTimestamp(value) <= this.#deps.deletionStamp(key)) return
+    if (readTimestamp(value) <= this.#deps.getDeletionTimestamp(key)) return
     const isNew = !own || !isSameValue(value, own)
     try {
       gossip.set(storedKey(key), value, deadline === undefined ? undefined : deadline - now, now)
@@ -147,8 +147,8 @@ export class Beliefs {
    * deletion.
    */
   onRemoteDelete(key: string): void {
-    const known = this.localStamp(key)
-    if (known === 0 || known > this.#deps.deletionStamp(key)) return
+    const known = this.getLocalTimestamp(key)
+    if (known === 0 || known > this.#deps.getDeletionTimestamp(key)) return
     const { gossip, clock } = this.#deps
     if (gossip.delete(storedKey(key), clock.now())) this.#deps.onLocalWrite()
   }
@@ -158,7 +158,7 @@ export class Beliefs {
    * it would otherwise appear to be current.
    */
   onValueOmitted(key: string, head: Uint8Array): void {
-    const known = this.localStamp(key)
+    const known = this.getLocalTimestamp(key)
     if (known === 0 || head.length < stampBytes || known >= readTimestamp(head)) return
     const { gossip, clock } = this.#deps
     if (gossip.delete(storedKey(key), clock.now())) this.#deps.onLocalWrite()
@@ -184,7 +184,7 @@ export class Beliefs {
   }
 
   /** Returns the timestamp of a believed key's local value, or 0 if the key isn't believed or has no value. */
-  localStamp(key: string): number {
+  getLocalTimestamp(key: string): number {
     if (this.#topics.isEmpty || this.#topics.find(key).length === 0) return 0
     const { gossip, clock } = this.#deps
     const own = gossip.view.get(gossip.view.name, storedKey(key), clock.now())?.value

@@ -31,14 +31,14 @@ const maxDefaultStamp = maxWallStamp / ticksPerMs
 
 /** One peer's hybrid logical clock. */
 export class HybridLogicalClock {
-  readonly #wall: () => number
-  #last = 0
+  readonly #wallClock: () => number
+  #lastStamp = 0
   /** Stamps below this value skip the skew check, because they are within a millisecond of one that has passed it. */
-  #checkedUntil = 0
+  #skewCheckedUntil = 0
 
   /** @param wall returns the Unix time in milliseconds, which may jump */
   constructor(wall: () => number) {
-    this.#wall = wall
+    this.#wallClock = wall
   }
 
   /**
@@ -46,7 +46,7 @@ export class HybridLogicalClock {
    * the stamp of the value being replaced. `known` never advances the clock, however far ahead it is.
    */
   write(bytes: BorrowedBytes, known = 0): void {
-    writeTimestamp(bytes, Math.max(this.#next(), known + 1))
+    writeTimestamp(bytes, Math.max(this.#nextStamp(), known + 1))
   }
 
   /**
@@ -54,29 +54,29 @@ export class HybridLogicalClock {
    * clock starts in 1970.
    */
   nextShared(): number {
-    const stamp = this.#next()
+    const stamp = this.#nextStamp()
     return Math.max(stamp, maxDefaultStamp + Math.ceil(stamp / 2))
   }
 
   /** Returns the stamp for a default value in a shared map. It decreases over time, so the earliest default wins. */
   stampForDefault(): number {
-    return Math.max(1, maxDefaultStamp - Math.max(0, Math.floor(this.#wall())))
+    return Math.max(1, maxDefaultStamp - Math.max(0, Math.floor(this.#wallClock())))
   }
 
-  #next(): number {
-    const wall = Math.min(maxWallStamp, Math.floor(this.#wall() * ticksPerMs))
-    return (this.#last = Math.max(this.#last + 1, wall))
+  #nextStamp(): number {
+    const wall = Math.min(maxWallStamp, Math.floor(this.#wallClock() * ticksPerMs))
+    return (this.#lastStamp = Math.max(this.#lastStamp + 1, wall))
   }
 
   /** Advances the clock to the stamp of a value from another peer. */
   observe(bytes: Uint8Array): void {
     const stamp = (writeTimeMs(bytes) ?? 0) * ticksPerMs
-    if (stamp <= this.#last) return
-    if (stamp >= this.#checkedUntil) {
-      if (stamp >= this.#wall() * ticksPerMs + maxSkewTicks) return
-      this.#checkedUntil = stamp + ticksPerMs
+    if (stamp <= this.#lastStamp) return
+    if (stamp >= this.#skewCheckedUntil) {
+      if (stamp >= this.#wallClock() * ticksPerMs + maxSkewTicks) return
+      this.#skewCheckedUntil = stamp + ticksPerMs
     }
-    this.#last = stamp
+    this.#lastStamp = stamp
   }
 }
 

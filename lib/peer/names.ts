@@ -26,6 +26,6 @@ export function isSystemName(name: string): boolean {
 }
 
 /** Converts a stored name back to the layer's key. Call it only if {@link userKey} returned undefined. */
-export function systemName(stored: string): string {
+export function fromSystemKey(stored: string): string {
   return stored.slice(systemPrefix.length)
 }

@@ -48,25 +48,25 @@ export class ResettableDeferred<T> {
   }
 }
 
-interface Named {
+interface NamedPeer {
   readonly name: string
 }
 
 /** Peers that haven't been started, with the methods that may be waiting for them to start. */
-const unstartedPeers = new Map<Named, Map<string, () => boolean>>()
+const unstartedPeers = new Map<NamedPeer, Map<string, () => boolean>>()
 
 /**
  * Prints a warning if the process exits while a method is waiting for a `start()` that was never called. With no timers
  * or sockets open, Node.js would otherwise exit silently.
  */
-export function warnIfUnstarted(peer: Named, method: string, isWaiting: () => boolean): void {
+export function warnIfUnstarted(peer: NamedPeer, method: string, isWaiting: () => boolean): void {
   if (unstartedPeers.size === 0) process.once('beforeExit', printUnstartedWarnings)
   const waits = unstartedPeers.get(peer) ?? new Map<string, () => boolean>()
   unstartedPeers.set(peer, waits.set(method, isWaiting))
 }
 
 /** Cancels the warning once the peer is started or stopped, because either one ends the wait. */
-export function cancelUnstartedWarning(peer: Named): void {
+export function cancelUnstartedWarning(peer: NamedPeer): void {
   if (unstartedPeers.delete(peer) && unstartedPeers.size === 0) process.off('beforeExit', printUnstartedWarnings)
 }
 

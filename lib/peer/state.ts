@@ -19,7 +19,7 @@ export interface DecodedEntry {
 }
 
 /** The dependencies of {@link ClusterState}. */
-export interface StateDeps {
+export interface ClusterStateDeps {
   readonly view: GossipView
   readonly clock: Clock
   readonly metadata: unknown
@@ -39,11 +39,11 @@ export class ClusterState {
   readonly view: GossipView
   /** This peer's `metadata` option. */
   readonly metadata: unknown
-  readonly seeds: StateDeps['seeds']
+  readonly seeds: ClusterStateDeps['seeds']
   readonly seedRejections: SeedRejections
-  readonly #deps: StateDeps
+  readonly #deps: ClusterStateDeps
 
-  constructor(deps: StateDeps) {
+  constructor(deps: ClusterStateDeps) {
     this.view = deps.view
     this.metadata = deps.metadata
     this.seeds = deps.seeds
@@ -52,7 +52,7 @@ export class ClusterState {
   }
 
   /** Like `view.peer`, but includes the measurements that depend on the current time. */
-  detail(peer: string): PeerView | undefined {
+  getPeerDetails(peer: string): PeerView | undefined {
     return this.view.peer(peer, this.#deps.clock.now())
   }
 
@@ -101,7 +101,7 @@ export class ClusterState {
     // Versions are counted from the first key, so the capability announcement that precedes it is excluded.
     const counted = view.hasAnnounced(peer) ? version - 1 : version
     const decoded = bytes > maxBytes ? undefined : this.#decodeStamped(peer, value)
-    return { value: decoded, bytes, version: counted, expiresAt: this.unixTime(deadline) }
+    return { value: decoded, bytes, version: counted, expiresAt: this.toUnixTime(deadline) }
   }
 
   /** Decodes a value at offset `start`. If that fails, it reports a rejection and returns `undecodable`. */
@@ -115,9 +115,9 @@ export class ClusterState {
   }
 
   /** Converts a time on the peer's clock to Unix time in milliseconds. */
-  unixTime(deadline: number): number
-  unixTime(deadline: number | undefined): number | undefined
-  unixTime(deadline: number | undefined): number | undefined {
+  toUnixTime(deadline: number): number
+  toUnixTime(deadline: number | undefined): number | undefined
+  toUnixTime(deadline: number | undefined): number | undefined {
     const { clock } = this.#deps
     return deadline === undefined ? undefined : Math.round(clock.wall() + deadline - clock.now())
   }

@@ -1,4 +1,4 @@
-import { refTimers } from '../common/async/timers.js'
+import { createRefTimers } from '../common/async/timers.js'
 import { deferred } from '../common/async/wait.js'
 import { awaited } from '../common/time/clock.js'
 import type { PeerPort } from '../peer/port.js'
@@ -23,9 +23,9 @@ export class PublishTracker {
    * The batches that the current check covers. `#queuedBatches` holds those published since it started. Both are oldest
    * first.
    */
-  #checkedBatches: PublishedBatch[] = []
+  #polledBatches: PublishedBatch[] = []
   #queuedBatches: PublishedBatch[] = []
-  #isChecking = false
+  #isPolling = false
   #hasStopped = false
   /** Whether a queued batch contains a message that was published before the peer had joined. */
   #hasPreJoinMessage = false
@@ -53,7 +53,7 @@ export class PublishTracker {
         for (const each of steps) each()
         this.#hasPreJoinMessage ||= !hasJoined
         this.#queuedBatches.push({ dueAt: clock.now() + maxWaitMs, resolve })
-        if (!this.#isChecking) this.#startCheck()
+        if (!this.#isPolling) this.#startPolling()
       })
       this.#currentBatch = { sent: awaited(clock, promise), steps }
     }
@@ -61,20 +61,20 @@ export class PublishTracker {
     return this.#currentBatch.sent
   }
 
-  #startCheck(): void {
+  #startPolling(): void {
     const { clock } = this.#port
-    this.#checkedBatches = this.#queuedBatches
+    this.#polledBatches = this.#queuedBatches
     this.#queuedBatches = []
-    const last = this.#checkedBatches.at(-1)
-    this.#isChecking = last !== undefined
+    const last = this.#polledBatches.at(-1)
+    this.#isPolling = last !== undefined
     if (last === undefined) return
-    const isUnsent = this.#hasPreJoinMessage ? this.#trackByReceipts(last.dueAt) : this.#port.markEvents()
+    const isUnsent = this.#hasPreJoinMessage ? this.#trackByReceipts(last.dueAt) : this.#port.trackUnsentEvents()
     this.#hasPreJoinMessage = false
     const poll = (): void => {
-      if (isUnsent()) this.#expire()
-      else for (const { resolve } of this.#checkedBatches.splice(0)) resolve()
-      if (this.#checkedBatches.length === 0) this.#startCheck()
-      else refTimers(clock).after(pollIntervalMs, poll)
+      if (isUnsent()) this.#expireOverdueBatches()
+      else for (const { resolve } of this.#polledBatches.splice(0)) resolve()
+      if (this.#polledBatches.length === 0) this.#startPolling()
+      else createRefTimers(clock).after(pollIntervalMs, poll)
     }
     // Connections aren't flushed until the next event loop iteration.
     clock.soon(poll)
@@ -97,14 +97,14 @@ export class PublishTracker {
     }
   }
 
-  #expire(): void {
+  #expireOverdueBatches(): void {
     const { clock, reporter, peer, hasJoined } = this.#port
     const now = clock.now()
-    const kept = this.#checkedBatches.findIndex(({ dueAt }) => dueAt > now)
+    const kept = this.#polledBatches.findIndex(({ dueAt }) => dueAt > now)
     if (kept === 0) return
     const cause = `${peer.name} has not sent a published message to all peers within ${maxWaitMs} ms`
     const remedy = hasJoined ? 'publish less, or look for a blocked peer' : 'start the peer, and await joined() first'
     reporter.report({ code: 'ERR_TIMEOUT', subject: `publish ${hasJoined}`, cause, remedy })
-    for (const { resolve } of this.#checkedBatches.splice(0, kept < 0 ? Infinity : kept)) resolve()
+    for (const { resolve } of this.#polledBatches.splice(0, kept < 0 ? Infinity : kept)) resolve()
   }
 }

@@ -2,15 +2,15 @@ import { TelepathineError } from '../common/errors.js'
 import type { Capabilities, Capability } from './engine.js'
 
 const postgres = 'a queue on PostgreSQL (postgres:)'
-const allButRabbit = `${postgres}, a queue in a directory (file:) or on NATS JetStream (nats:)`
+const allEnginesExceptRabbitMQ = `${postgres}, a queue in a directory (file:) or on NATS JetStream (nats:)`
 
 /** Describes the engines that support each capability, for use in the error message when it is missing. */
 const supportingEngines: Readonly<Record<Capability, string>> = {
-  locks: allButRabbit,
-  records: allButRabbit,
-  values: allButRabbit,
+  locks: allEnginesExceptRabbitMQ,
+  records: allEnginesExceptRabbitMQ,
+  values: allEnginesExceptRabbitMQ,
   stores: `${postgres}, in a directory (file:) or in memory (memory:)`,
-  control: allButRabbit,
+  control: allEnginesExceptRabbitMQ,
   deduping: `${postgres}, in a directory (file:) or in memory (memory:)`,
   lists: `${postgres} or in a directory (file:)`,
   history: postgres,

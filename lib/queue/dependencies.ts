@@ -12,7 +12,7 @@ export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 export function warnUnknownDependency(service: string, token: string, unknown: string): void {
   reportToAll({
     code: 'ERR_OPTION',
-    reportLostMessages: 'predecessors',
+    lossKind: 'predecessors',
     subject: `after ${service} ${unknown}`,
     cause:
       `the after option of ${describeValue(service)} names the unknown job ${unknown}, ` +

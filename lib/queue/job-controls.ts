@@ -13,7 +13,7 @@ import { Packr } from 'msgpackr/pack'
 import { TelepathineError } from '../common/errors.js'
 import type { EngineRecord, EngineRecords, JobControlChange, JobControls } from './engine.js'
 
-const version = 1
+const recordFormatVersion = 1
 const maxRecordBytes = 512 << 10
 export const pausesRecordName = '\0pauses'
 export const limitsRecordName = '\0limits'
@@ -30,17 +30,18 @@ type Limit = readonly [service: string, perSecond: number]
  * Decodes the pause states and rate limits. It caches the last result, because they are read for every batch of jobs.
  */
 export class JobControlReader {
-  #last: { readonly pauses: EngineRecord | undefined; readonly limits: EngineRecord | undefined } | undefined
+  #lastRecords: { readonly pauses: EngineRecord | undefined; readonly limits: EngineRecord | undefined } | undefined
   #controls: JobControls = { paused: new Set(), limits: new Map() }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored a record */
   read(pauses: EngineRecord | undefined, limits: EngineRecord | undefined): JobControls {
-    if (hasSameContent(pauses, this.#last?.pauses) && hasSameContent(limits, this.#last?.limits)) return this.#controls
+    if (hasSameContent(pauses, this.#lastRecords?.pauses) && hasSameContent(limits, this.#lastRecords?.limits))
+      return this.#controls
     this.#controls = {
       paused: new Set(decodeRecord(pauses) as string[]),
       limits: new Map(decodeRecord(limits) as Limit[]),
     }
-    this.#last = { pauses, limits }
+    this.#lastRecords = { pauses, limits }
     return this.#controls
   }
 }
@@ -106,7 +107,7 @@ export function createRateRecord(service: string, current: EngineRecord | undefi
 }
 
 function encodeRecord(name: string, current: EngineRecord | undefined, fields: readonly unknown[]): EngineRecord {
-  const bytes = new Uint8Array(packr.pack([version, ...fields]))
+  const bytes = new Uint8Array(packr.pack([recordFormatVersion, ...fields]))
   if (bytes.length <= maxRecordBytes) return { name, revision: current?.revision ?? 0, bytes }
   const kind = name.slice(1)
   const message = `the names of all ${kind} must fit in ${maxRecordBytes} bytes, got ${bytes.length}: remove some`
@@ -116,6 +117,6 @@ function encodeRecord(name: string, current: EngineRecord | undefined, fields: r
 function decodeRecord(record: EngineRecord | undefined): readonly unknown[] {
   if (record?.bytes === undefined) return []
   const [storedVersion, ...fields] = packr.unpack(record.bytes) as readonly unknown[]
-  if (storedVersion === version) return fields
+  if (storedVersion === recordFormatVersion) return fields
   throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the ${record.name.slice(1)}`)
 }

@@ -1,7 +1,7 @@
 import { offAbort, onAbort } from '../common/async/abort.js'
 import { outsideRequest } from '../common/async/context.js'
 import { describeValue, invalidArgument } from '../common/arguments.js'
-import { keepAlive, refTimers } from '../common/async/timers.js'
+import { keepAlive, createRefTimers } from '../common/async/timers.js'
 import { deferred, settledWithin, raceTimeout } from '../common/async/wait.js'
 import { setLongTimeout, type Clock } from '../common/time/clock.js'
 import { checkSignal, OptionReader } from '../common/options.js'
@@ -40,7 +40,7 @@ export class Locks {
   readonly #engine: Engine
   readonly #clock: Clock
   /** Maps the abort function of each held or requested lock to a promise that resolves when that call has finished. */
-  readonly #active = new Map<(why: TelepathineError) => void, Promise<unknown>>()
+  readonly #activeRequests = new Map<(why: TelepathineError) => void, Promise<unknown>>()
 
   constructor(engine: Engine, clock: Clock) {
     this.#engine = engine
@@ -48,7 +48,7 @@ export class Locks {
   }
 
   async lock<T>(name: string, act: (hold: LockHold) => T | PromiseLike<T>, options: LockOptions): Promise<T> {
-    checkName(name)
+    checkLockName(name)
     if (typeof act !== 'function') throw invalidArgument('lock function', act, 'a function')
     return this.hold(`lock ${name}`, act, parseLockOptions(options))
   }
@@ -76,7 +76,7 @@ export class Locks {
     if (signal?.aborted === true) onCallerAbort()
     onAbort(signal, onCallerAbort)
     const ended = deferred()
-    this.#active.set(abort, ended.promise)
+    this.#activeRequests.set(abort, ended.promise)
     try {
       held.signal.throwIfAborted()
       const acquired = this.#acquire(name, wait, waitMs, (why) => abort(new TelepathineError('ERR_QUEUE', why)))
@@ -91,21 +91,21 @@ export class Locks {
         }
         return await act({ signal: held.signal, token: lock.token })
       } finally {
-        if (lock !== undefined) await settledWithin(refTimers(this.#clock), shutdownTimeoutMs, [lock.release()])
+        if (lock !== undefined) await settledWithin(createRefTimers(this.#clock), shutdownTimeoutMs, [lock.release()])
       }
     } finally {
       offAbort(signal, onCallerAbort)
-      this.#active.delete(abort)
+      this.#activeRequests.delete(abort)
       ended.resolve()
     }
   }
 
   /** Aborts all held locks and pending requests. Resolves when their functions have finished, or after five seconds. */
   async abortAll(why: string): Promise<void> {
-    const active = [...this.#active]
+    const active = [...this.#activeRequests]
     for (const [abort] of active) abort(new TelepathineError('ERR_QUEUE', why))
     const ends = active.map(([, ended]) => ended)
-    if (ends.length > 0) await settledWithin(refTimers(this.#clock), shutdownTimeoutMs, ends)
+    if (ends.length > 0) await settledWithin(createRefTimers(this.#clock), shutdownTimeoutMs, ends)
   }
 
   /**
@@ -153,7 +153,7 @@ function parseLockOptions(options: LockOptions): LockSettings {
   return { signal: checkSignal(signal), waitMs: Math.ceil(checkDuration('wait', wait, 'ERR_OPTION')) }
 }
 
-function checkName(name: unknown): void {
+function checkLockName(name: unknown): void {
   const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= maxNameBytes
   if (!isName) throw invalidArgument('lock name', name, `a string of 1 to ${maxNameBytes} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return

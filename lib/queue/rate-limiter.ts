@@ -13,17 +13,17 @@ export const maxReserveAheadMs = 1_000
  */
 export class RateLimiter {
   /** A stored start time that was too far in the future, and when this process first saw it. */
-  #futureStart: { readonly lastStart: number; seenAt: number } | undefined
+  #skewedLastStart: { readonly lastStart: number; seenAt: number } | undefined
   /** The last start time that this process stored. */
-  #ownStart: { lastStart: number; readonly intervalMs: number } | undefined
+  #ownLastStart: { lastStart: number; readonly intervalMs: number } | undefined
 
   /** Returns when the next job may start. */
   nextStartAt(lastStart: number, perSecond: number, now: number): number {
-    if (this.#futureStart?.lastStart !== lastStart) {
-      this.#futureStart = lastStart > now + maxReserveAheadMs ? { lastStart, seenAt: now } : undefined
+    if (this.#skewedLastStart?.lastStart !== lastStart) {
+      this.#skewedLastStart = lastStart > now + maxReserveAheadMs ? { lastStart, seenAt: now } : undefined
     }
-    if (this.#futureStart !== undefined) this.#futureStart.seenAt = Math.min(this.#futureStart.seenAt, now)
-    return (this.#futureStart?.seenAt ?? lastStart) + 1_000 / perSecond
+    if (this.#skewedLastStart !== undefined) this.#skewedLastStart.seenAt = Math.min(this.#skewedLastStart.seenAt, now)
+    return (this.#skewedLastStart?.seenAt ?? lastStart) + 1_000 / perSecond
   }
 
   /** Returns how many jobs may start now, up to `wanted`. */
@@ -38,11 +38,11 @@ export class RateLimiter {
    */
   consumePermits(lastStart: number, perSecond: number, now: number, count: number): number {
     const intervalMs = 1_000 / perSecond
-    this.#ownStart = {
+    this.#ownLastStart = {
       lastStart: this.#effectiveStart(lastStart, perSecond, now) + (count - 1) * intervalMs,
       intervalMs,
     }
-    return this.#ownStart.lastStart
+    return this.#ownLastStart.lastStart
   }
 
   /**
@@ -50,7 +50,7 @@ export class RateLimiter {
    * permit since.
    */
   refund(lastStart: number): number | undefined {
-    const own = this.#ownStart
+    const own = this.#ownLastStart
     return own?.lastStart === lastStart ? (own.lastStart -= own.intervalMs) : undefined
   }
 

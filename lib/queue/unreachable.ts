@@ -3,14 +3,14 @@ import { errorReason } from '../common/thrown.js'
 import { explainUntrustedCert } from './authorities.js'
 
 /** Explanations for client errors whose messages don't state the cause. */
-const explanations: readonly (readonly [RegExp, string])[] = [
+const errorExplanations: readonly (readonly [RegExp, string])[] = [
   [/^Expected ConnectionOpenOk/, 'check that the virtual host exists, and that the user may access it'],
   [/node provided an undefined error/, 'the server closed the connection without a greeting'],
 ]
 
 export function describeConnectionError(error: unknown): string {
   const reason = explainUntrustedCert(error) ?? errorReason(error).trim()
-  const [, explanation] = explanations.find(([pattern]) => pattern.test(reason)) ?? []
+  const [, explanation] = errorExplanations.find(([pattern]) => pattern.test(reason)) ?? []
   return explanation === undefined ? reason : `${reason} (${explanation})`
 }
 

@@ -21,7 +21,7 @@ export interface EventQueueDeps {
   /** Sends events, and resolves when the peer has passed them to its listeners. */
   send(batch: readonly Uint8Array[]): Promise<unknown>
   /** Reports events that may not have arrived. */
-  failed(error: unknown, events: readonly Uint8Array[]): void
+  onEventsLost(error: unknown, events: readonly Uint8Array[]): void
 }
 
 /**
@@ -46,10 +46,10 @@ export class EventQueue {
   add(event: Uint8Array): boolean {
     if (!this.#buffer.addShared([event])) {
       const message = `too many events for ${this.#deps.name}: an event was lost`
-      this.#deps.failed(new TelepathineError('ERR_OVERLOAD', message), [event])
+      this.#deps.onEventsLost(new TelepathineError('ERR_OVERLOAD', message), [event])
       return false
     }
-    if (!this.#isSending) void this.#send()
+    if (!this.#isSending) void this.#sendBatches()
     return true
   }
 
@@ -75,7 +75,7 @@ export class EventQueue {
     this.#failRemaining('ERR_TIMEOUT', `did not respond within ${closeTimeoutMs} ms`)
   }
 
-  async #send(): Promise<void> {
+  async #sendBatches(): Promise<void> {
     this.#isSending = true
     // Yield first, so that events emitted in the same tick go into the first batch.
     await Promise.resolve()
@@ -91,7 +91,7 @@ export class EventQueue {
         this.#buffer.acknowledge(batch.length)
       } catch (error) {
         const lost = this.#buffer.takeSent()
-        if (lost.length > 0) this.#deps.failed(error, lost)
+        if (lost.length > 0) this.#deps.onEventsLost(error, lost)
       }
     }
     this.#isSending = false
@@ -102,6 +102,6 @@ export class EventQueue {
     const lost = this.#buffer.takeAll()
     if (lost.length === 0) return
     const message = `${lost.length} events may not have arrived: ${this.#deps.name} ${reason}`
-    this.#deps.failed(new TelepathineError(code, message), lost)
+    this.#deps.onEventsLost(new TelepathineError(code, message), lost)
   }
 }

@@ -33,7 +33,7 @@ export interface InvocationDeps extends Pick<ReplyDeps, 'peer' | 'broadcast'> {
   /** The method registries to search, in order. */
   readonly methods: readonly MethodRegistry<Method>[]
   /** Reports an error that was thrown after the response had already been sent. */
-  failed(error: unknown): void
+  onError(error: unknown): void
 }
 
 /**
@@ -56,7 +56,7 @@ export function serveInvocation(request: readonly unknown[], deps: InvocationDep
     callSafely(
       () => Reflect.apply(method, reply, params),
       (thrown) => {
-        if (!reply.fail(thrown)) deps.failed(thrown)
+        if (!reply.fail(thrown)) deps.onError(thrown)
       },
     )
   })

@@ -34,7 +34,7 @@ export interface JobDeps {
     onOutcome: (outcome: NodeOutcome) => void,
   ): Promise<readonly Missing[]>
   /** Reports an exception thrown by a listener. */
-  failed(error: unknown): void
+  onError(error: unknown): void
 }
 
 /** A task that runs on all nodes, including this one. Create one with {@link Worker.distribute}. */
@@ -111,7 +111,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   }
 
   #emit(event: keyof JobEvents, ...values: readonly unknown[]): boolean {
-    return emitSafely(this, event, values, (error) => this.#deps.failed(error))
+    return emitSafely(this, event, values, (error) => this.#deps.onError(error))
   }
 
   #checkNotRun(what: string): void {

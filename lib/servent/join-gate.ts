@@ -19,7 +19,7 @@ export class JoinGate {
    * treated as the response.
    */
   readonly #unresponsiveSeeds = new Set<string>()
-  readonly #jobs = new Set<WaitingJob>()
+  readonly #waitingJobs = new Set<WaitingJob>()
   #deadline = -Infinity
   #cancelCheck: (() => void) | undefined
 
@@ -54,8 +54,8 @@ export class JoinGate {
   /** Waits up to `ms` for the servent to join, and resolves to the seeds that haven't responded. */
   wait(ms: number): Promise<readonly Missing[]> {
     return new Promise((resolve) => {
-      this.#jobs.add({ until: this.#port.clock.now() + ms, resolve })
-      this.#checkLater()
+      this.#waitingJobs.add({ until: this.#port.clock.now() + ms, resolve })
+      this.#scheduleCheck()
     })
   }
 
@@ -63,22 +63,22 @@ export class JoinGate {
   stop(): void {
     this.#deadline = -Infinity
     this.#cancelCheck?.()
-    this.#check()
+    this.#releaseReadyJobs()
   }
 
-  #checkLater(): void {
-    this.#cancelCheck ??= this.#port.clock.after(pollIntervalMs, () => this.#check())
+  #scheduleCheck(): void {
+    this.#cancelCheck ??= this.#port.clock.after(pollIntervalMs, () => this.#releaseReadyJobs())
   }
 
-  #check(): void {
+  #releaseReadyJobs(): void {
     this.#cancelCheck = undefined
     const { isActive, unresponsiveSeeds } = this
     const now = this.#port.clock.now()
-    for (const job of this.#jobs) {
+    for (const job of this.#waitingJobs) {
       if (isActive && now < job.until) continue
-      this.#jobs.delete(job)
+      this.#waitingJobs.delete(job)
       job.resolve(unresponsiveSeeds)
     }
-    if (this.#jobs.size > 0) this.#checkLater()
+    if (this.#waitingJobs.size > 0) this.#scheduleCheck()
   }
 }

@@ -34,18 +34,18 @@ const discoveryTimeoutMs = 5_000
 export interface MeshHandlers {
   readonly id: string
   readonly peerDeps: PeerDeps
-  discovered(peer: Peer): void
-  gone(peer: Peer): void
+  onPeerDiscovered(peer: Peer): void
+  onPeerGone(peer: Peer): void
   /** Called when a peer has emitted an event. */
-  event(peer: Peer, event: string, args: readonly unknown[]): void
+  onEvent(peer: Peer, onEvent: string, args: readonly unknown[]): void
   /** Runs a worker on this node, and resolves like {@link Worker.perform}. */
-  perform(name: unknown, params: unknown): Promise<readonly unknown[]>
+  runWorker(name: unknown, params: unknown): Promise<readonly unknown[]>
   /** Handles a method invocation, and resolves to the response. */
-  invoked(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
+  onInvocation(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
   /** Called when events sent to a peer may have been lost. */
-  lost(peer: Peer, error: UndeliveredError): void
+  onEventsLost(peer: Peer, error: UndeliveredError): void
   /** Called when the underlying peer is stopping or has stopped. Resolves when the servent has closed. */
-  stopped(): Promise<void> | undefined
+  onStop(): Promise<void> | undefined
 }
 
 /**
@@ -61,13 +61,13 @@ export class ServentMesh {
   readonly stalls: StallDetector
   readonly #port: PeerPort
   readonly #handlers: MeshHandlers
-  readonly #work: Dispatcher
+  readonly #dispatcher: Dispatcher
   /** The other servents, keyed by peer name. */
   readonly #peers = new Map<string, Peer>()
   /** The outgoing event queue for each peer. A dropped peer's queue is kept until it is empty. */
-  readonly #queues = new Map<Peer, EventQueue>()
+  readonly #eventQueues = new Map<Peer, EventQueue>()
   /** The IDs of removed peers, keyed by peer name. */
-  readonly #removed = new Map<string, string>()
+  readonly #removedPeerIds = new Map<string, string>()
   /**
    * Callbacks that are waiting for a peer to be discovered, keyed by its name. Bounded by the number of concurrent
    * calls.
@@ -77,31 +77,31 @@ export class ServentMesh {
   /** The number of workers and methods that are running on this node. */
   #runningCount = 0
   readonly #shutdown: LayerShutdown
-  #isRetired = false
+  #rejectsRemoteWork = false
   #isStopped = false
 
   constructor(telepathine: Telepathine, handlers: MeshHandlers) {
     this.telepathine = telepathine
     this.#handlers = handlers
-    this.#work = new Dispatcher(telepathine, { maxPending: 1_000_000 })
+    this.#dispatcher = new Dispatcher(telepathine, { maxPending: 1_000_000 })
     this.#port = getPeerPort(telepathine)
-    getDispatcherInternals(this.#work).lifecycle.detach()
+    getDispatcherInternals(this.#dispatcher).lifecycle.detach()
     this.#cleanups.push(
       this.#port.shutdown.add({
         hasWorkOutsideHandlers: () => this.#runningCount > 0,
-        isBusy: () => getDispatcherInternals(this.#work).caller.limit.pending > 0,
-        abortWork: () => this.#abort(),
+        isBusy: () => getDispatcherInternals(this.#dispatcher).caller.limit.pending > 0,
+        abortWork: () => this.#abortRunningCalls(),
         flush: (limitMs) => {
           const ms = this.#port.shutdown.isFinishing ? limitMs : undefined
-          const pending = [...this.#queues.values()].flatMap((queue) => queue.flushed(ms) ?? [])
+          const pending = [...this.#eventQueues.values()].flatMap((queue) => queue.flushed(ms) ?? [])
           return pending.length === 0 ? undefined : Promise.all(pending)
         },
-        close: () => handlers.stopped(),
+        close: () => handlers.onStop(),
       }),
     )
     this.#shutdown = new LayerShutdown(this.#port, {
-      hasWork: () => !this.#isStopped && getDispatcherInternals(this.#work).lifecycle.hasWork,
-      stopAcceptingRemoteWork: () => (this.#isRetired = true),
+      hasWork: () => !this.#isStopped && getDispatcherInternals(this.#dispatcher).lifecycle.hasWork,
+      stopAcceptingRemoteWork: () => (this.#rejectsRemoteWork = true),
       finishAndClose: () => this.#stop(),
     })
     this.stalls = new StallDetector(this.#port.coalescer)
@@ -121,7 +121,7 @@ export class ServentMesh {
   async start(seeds: ReadonlySet<string>): Promise<void> {
     const { telepathine } = this
     if (this.#isStopped) return
-    this.#work.serve(serviceName, (message, call) => this.#serve(message, call), { concurrency, queue: 0 })
+    this.#dispatcher.serve(serviceName, (message, call) => this.#handleCall(message, call), { concurrency, queue: 0 })
     for (const seed of seeds) telepathine.addPeer(seed)
     await telepathine.start().ready()
     if (this.#isStopped) return
@@ -137,9 +137,9 @@ export class ServentMesh {
       this.#refreshPeer(name)
     })
     this.#listen('peer:stop', (name: string) => this.#refreshPeer(name))
-    this.#listen('peer:forgotten', (name: string) => this.#removed.delete(name))
+    this.#listen('peer:forgotten', (name: string) => this.#removedPeerIds.delete(name))
     this.#listen('delete', (name: string, key: string) => key === idKey && this.#refreshPeer(name))
-    this.#listen('stop', () => void this.#handlers.stopped())
+    this.#listen('stop', () => void this.#handlers.onStop())
     this.#cleanups.push(telepathine.know(idKey, (name) => this.#refreshPeer(name)))
     telepathine.set(idKey, this.#handlers.id)
     for (const name of telepathine.livePeers()) this.#refreshPeer(name)
@@ -148,7 +148,7 @@ export class ServentMesh {
   /** Adds a seed address. Returns false if the address is already known, or is this servent's own. */
   join(address: string): boolean {
     if (address === this.telepathine.name) return false
-    const isBack = this.#removed.delete(address)
+    const isBack = this.#removedPeerIds.delete(address)
     this.#refreshPeer(address)
     const isNew = this.telepathine.addPeer(address)
     if (this.#port.isRunning && this.#isPendingSeed(address)) this.joinGate.start([address])
@@ -158,7 +158,7 @@ export class ServentMesh {
   /** Ignores a peer until it restarts or its address is passed to `join` again. */
   remove(peer: Peer): void {
     if (this.#peers.get(peer.name) !== peer) return
-    this.#removed.set(peer.name, peer.id)
+    this.#removedPeerIds.set(peer.name, peer.id)
     this.#refreshPeer(peer.name)
   }
 
@@ -176,9 +176,9 @@ export class ServentMesh {
     expected = this.peers,
   ): Promise<readonly Missing[]> {
     const own = this.telepathine.name
-    const serving = new Set(this.#work.workers(serviceName).map(({ peer }) => peer))
+    const serving = new Set(this.#dispatcher.workers(serviceName).map(({ peer }) => peer))
     const gone = expected.filter((peer) => !serving.has(peer.name) || this.#peers.get(peer.name)?.id !== peer.id)
-    const responses = this.#work.gather<readonly unknown[]>(serviceName, ['work', name, params], {
+    const responses = this.#dispatcher.gather<readonly unknown[]>(serviceName, ['work', name, params], {
       ttl: ttlMs,
       allowEmpty: true,
       select: (candidates) => candidates.filter(({ peer }) => peer === own || this.#peers.has(peer)),
@@ -191,8 +191,8 @@ export class ServentMesh {
   /** Sends an event, encoded by {@link encodeEvent}. Returns false if the peer is gone or its queue is full. */
   emit(peer: Peer, event: Uint8Array): boolean {
     if (this.#peers.get(peer.name) !== peer) return false
-    let queue = this.#queues.get(peer)
-    if (queue === undefined) this.#queues.set(peer, (queue = this.#createQueue(peer)))
+    let queue = this.#eventQueues.get(peer)
+    if (queue === undefined) this.#eventQueues.set(peer, (queue = this.#createQueue(peer)))
     return queue.add(event)
   }
 
@@ -204,7 +204,7 @@ export class ServentMesh {
     if (this.#peers.get(peer.name) !== peer) {
       throw new TelepathineError('ERR_PEER_LOST', `${peer.name} (${peer.id}) is gone`)
     }
-    return this.#work.request(serviceName, ['invoke', id, method, sent], { target: peer.name })
+    return this.#dispatcher.request(serviceName, ['invoke', id, method, sent], { target: peer.name })
   }
 
   /**
@@ -223,37 +223,37 @@ export class ServentMesh {
   async #stop(): Promise<void> {
     this.#isStopped = true
     this.joinGate.stop()
-    await Promise.all([...this.#queues.values()].map((queue) => queue.close()))
+    await Promise.all([...this.#eventQueues.values()].map((queue) => queue.close()))
     for (const off of this.#cleanups) off()
     this.stalls.stop()
-    for (const peer of this.peers) this.#drop(peer)
+    for (const peer of this.peers) this.#dropPeer(peer)
     try {
       this.telepathine.delete(idKey)
     } catch (error) {
       log('%s', error)
     }
-    await this.#work.stop({ grace: 0 })
+    await this.#dispatcher.stop({ grace: 0 })
   }
 
   /** Adds, replaces or drops the entry for a peer, based on the cluster's current state. */
   #refreshPeer(name: string): void {
     const published = this.#isServing(name) ? this.telepathine.getRemote(name, idKey) : undefined
-    if (isUid(published) && this.#removed.get(name) !== published) this.#removed.delete(name)
-    const id = isUid(published) && !this.#removed.has(name) ? published : undefined
+    if (isUid(published) && this.#removedPeerIds.get(name) !== published) this.#removedPeerIds.delete(name)
+    const id = isUid(published) && !this.#removedPeerIds.has(name) ? published : undefined
     const known = this.#peers.get(name)
     if (known?.id === id) return
-    if (known !== undefined) this.#drop(known)
+    if (known !== undefined) this.#dropPeer(known)
     if (id === undefined) return
     const peer = new Peer(id, name, parseAddress(name), this.#handlers.peerDeps)
     this.#peers.set(name, peer)
     log('%s discovered %s (%s)', this.telepathine.name, name, id)
-    this.#handlers.discovered(peer)
+    this.#handlers.onPeerDiscovered(peer)
     for (const resolve of this.#discoveryWaiters.get(name) ?? []) resolve(peer)
   }
 
   /** Whether a peer is alive and its service is known. */
   #isServing(name: string): boolean {
-    return this.#work.workers(serviceName).some(({ peer }) => peer === name)
+    return this.#dispatcher.workers(serviceName).some(({ peer }) => peer === name)
   }
 
   /** Whether a seed matches neither this peer nor a live one. For a hostname, only the port can be compared. */
@@ -266,7 +266,7 @@ export class ServentMesh {
   /** Whether any live peer is a servent that hasn't been discovered yet. */
   #isDiscovering(): boolean {
     return this.telepathine.livePeers().some((name) => {
-      return !this.#peers.has(name) && !this.#removed.has(name) && isUid(this.telepathine.getRemote(name, idKey))
+      return !this.#peers.has(name) && !this.#removedPeerIds.has(name) && isUid(this.telepathine.getRemote(name, idKey))
     })
   }
 
@@ -280,34 +280,34 @@ export class ServentMesh {
       stalls: this.stalls,
       // Use a request, because a push would be acknowledged before the receiver knows the sender, and dropped events
       // would go unreported.
-      send: (batch) => this.#work.request(serviceName, ['events', this.#handlers.id, batch], options),
-      failed: (error, events) => {
+      send: (batch) => this.#dispatcher.request(serviceName, ['events', this.#handlers.id, batch], options),
+      onEventsLost: (error, events) => {
         this.#port.reporter.report({
           code: 'ERR_PEER_LOST',
           subject: `servent ${peer.name}`,
           cause: `events for the servent at ${peer.name} may be lost`,
           detail: errorMessage(error),
           remedy: 'the error event lists them',
-          reportLostMessages: 'messages',
+          lossKind: 'messages',
           count: events.length,
           isHandled: true,
         })
-        outsideRequest(() => this.#handlers.lost(peer, undeliveredError(error, peer.name, events)))
+        outsideRequest(() => this.#handlers.onEventsLost(peer, undeliveredError(error, peer.name, events)))
       },
     })
   }
 
-  #drop(peer: Peer): void {
+  #dropPeer(peer: Peer): void {
     this.#peers.delete(peer.name)
-    const queue = this.#queues.get(peer)
-    if (!this.#removed.has(peer.name)) queue?.markPeerGone()
-    void queue?.close().then(() => this.#queues.delete(peer))
+    const queue = this.#eventQueues.get(peer)
+    if (!this.#removedPeerIds.has(peer.name)) queue?.markPeerGone()
+    void queue?.close().then(() => this.#eventQueues.delete(peer))
     log('%s lost %s (%s)', this.telepathine.name, peer.name, peer.id)
-    this.#handlers.gone(peer)
+    this.#handlers.onPeerGone(peer)
   }
 
   /** Calls `use` with the peer that has this name and ID, either immediately or once it is discovered. */
-  #withPeer(name: string, id: unknown, use: (peer: Peer) => void): void | Promise<void> {
+  #whenPeerDiscovered(name: string, id: unknown, use: (peer: Peer) => void): void | Promise<void> {
     const known = this.#peers.get(name)
     if (known?.id === id && known !== undefined) return use(known)
     return new Promise((resolve, reject) => {
@@ -338,20 +338,20 @@ export class ServentMesh {
   }
 
   /** Handles an incoming call. Events are acknowledged synchronously, so that a listener can close the servent. */
-  #serve(message: unknown, { from }: Call): unknown {
+  #handleCall(message: unknown, { from }: Call): unknown {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
-    const isRemoved = kind === 'events' ? this.#removed.get(from) === rest[0] : this.#removed.has(from)
+    const isRemoved = kind === 'events' ? this.#removedPeerIds.get(from) === rest[0] : this.#removedPeerIds.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
-    if (kind !== 'events' && from !== this.#port.name && (this.#isRetired || this.#port.shutdown.isFinishing)) {
+    if (kind !== 'events' && from !== this.#port.name && (this.#rejectsRemoteWork || this.#port.shutdown.isFinishing)) {
       throw new TelepathineError('ERR_DRAINING', `${this.#port.name} is stopping`)
     }
     switch (kind) {
       case 'work':
-        return this.#trackRunning(this.#handlers.perform(rest[0], rest[1]))
+        return this.#trackRunning(this.#handlers.runWorker(rest[0], rest[1]))
       case 'invoke':
-        return this.#trackRunning(this.#handlers.invoked(this.#peers.get(from), rest))
+        return this.#trackRunning(this.#handlers.onInvocation(this.#peers.get(from), rest))
       case 'events':
-        return this.#withPeer(from, rest[0], (peer) => this.#receiveEvents(peer, rest[1]))
+        return this.#whenPeerDiscovered(from, rest[0], (peer) => this.#receiveEvents(peer, rest[1]))
       default:
         throw invalidArgument('message', kind, 'work, invoke or events', 'ERR_VALUE')
     }
@@ -362,8 +362,8 @@ export class ServentMesh {
     return work.catch(rethrowAsPlainError).finally(() => this.#runningCount--)
   }
 
-  #abort(): void {
-    const { server } = getDispatcherInternals(this.#work).router
+  #abortRunningCalls(): void {
+    const { server } = getDispatcherInternals(this.#dispatcher).router
     const served = server.services.get(serviceName)
     if (served !== undefined && this.#runningCount > 0) server.abort(served)
   }
@@ -372,7 +372,7 @@ export class ServentMesh {
     for (const bytes of Array.isArray(batch) ? (batch as unknown[]) : []) {
       const event = decodeEvent(bytes)
       if (event === undefined) log('%s sent an invalid event', peer.name)
-      else this.#handlers.event(peer, ...event)
+      else this.#handlers.onEvent(peer, ...event)
     }
   }
 }

@@ -47,7 +47,7 @@ export class Servent extends EventEmitter {
   /** The servent's unique ID, made up of 24 uppercase hexadecimal digits. */
   readonly id: string = createUid()
   readonly #options: TelepathineOptions
-  readonly #givenPeer: Telepathine | undefined
+  readonly #userPeer: Telepathine | undefined
   readonly #workers = new Map<string, Worker>()
   readonly #methods = new MethodRegistry<Method>()
   /** The seed addresses to join the cluster through. */
@@ -56,8 +56,8 @@ export class Servent extends EventEmitter {
   #mesh: ServentMesh | undefined
   #isListening = false
   /** Set while the servent is binding its port, or is about to because `connect` was called. */
-  #starting: Promise<void> | undefined
-  #closing: Promise<void> = Promise.resolve()
+  #startPromise: Promise<void> | undefined
+  #closePromise: Promise<void> = Promise.resolve()
 
   /**
    * Creates a servent. Call {@link Servent.listen} or {@link Servent.connect} to start it.
@@ -74,7 +74,7 @@ export class Servent extends EventEmitter {
     }
     checkOptions(rest)
     this.#options = options
-    this.#givenPeer = peer
+    this.#userPeer = peer
     this.#meshHandlers = this.#createMeshHandlers()
   }
 
@@ -113,14 +113,14 @@ export class Servent extends EventEmitter {
   listen(port: number | string = 0, host?: string | (() => unknown), callback?: () => unknown): this {
     if (typeof host === 'function') return this.listen(port, undefined, host)
     if (this.#mesh !== undefined) throw new TelepathineError('ERR_BUSY', 'already listening; call close() first')
-    const given = this.#givenPeer
+    const given = this.#userPeer
     if (given !== undefined && ![0, given.port].includes(parsePort(port))) {
       throw redactedError('ERR_PORT', `port must match the peer's port, ${given.port}, got ${port}`)
     }
     const mesh = new ServentMesh(given ?? this.#createTelepathine(port, host), this.#meshHandlers)
     if (callback !== undefined) this.once('listening', callback)
     this.#mesh = mesh
-    this.#starting = this.#start(mesh)
+    this.#startPromise = this.#start(mesh)
     return this
   }
 
@@ -147,7 +147,7 @@ export class Servent extends EventEmitter {
     const seed = parseSeed(address)
     this.#seeds.add(seed)
     if (this.#mesh === undefined) {
-      this.#starting ??= this.#listenSoon()
+      this.#startPromise ??= this.#listenSoon()
       return true
     }
     const isNew = this.#mesh.join(seed)
@@ -182,10 +182,10 @@ export class Servent extends EventEmitter {
    * again.
    */
   close(callback?: () => unknown): Promise<void> {
-    this.#starting = undefined
-    if (this.#mesh !== undefined) this.#closing = this.#close(this.#mesh)
-    if (callback !== undefined) void this.#closing.then(() => this.#callSafely(callback))
-    return this.#closing
+    this.#startPromise = undefined
+    if (this.#mesh !== undefined) this.#closePromise = this.#close(this.#mesh)
+    if (callback !== undefined) void this.#closePromise.then(() => this.#callSafely(callback))
+    return this.#closePromise
   }
 
   /** Alias for {@link Servent.close}. */
@@ -228,7 +228,7 @@ export class Servent extends EventEmitter {
   createWorker<A extends readonly unknown[], T>(name: string, work?: WorkerFunction<A, T>): Worker<A, T> {
     const worker = new Worker<A, T>(name, work, {
       runOnAllNodes: (jobWorker, params, ttlMs, onOutcome) => this.#runJob(jobWorker, params, ttlMs, onOutcome),
-      failed: (error) => this.#report(error),
+      onError: (error) => this.#reportError(error),
     })
     if (work === undefined) return worker
     if (this.#workers.has(name)) {
@@ -280,15 +280,15 @@ export class Servent extends EventEmitter {
     const options = host === undefined ? this.#options : { ...this.#options, address: host }
     const telepathine = new Telepathine(port, [...this.#seeds], options)
     // Until the servent is listening, errors reject ready() instead.
-    telepathine.on('error', (error) => this.#isListening && this.#report(error))
+    telepathine.on('error', (error) => this.#isListening && this.#reportError(error))
     return telepathine
   }
 
   /** Listens on a free port, unless `listen` or `close` is called in the same tick. */
   #listenSoon(): Promise<void> {
     const due: Promise<void> = Promise.resolve().then(() => {
-      if (this.#starting !== due) return
-      this.#starting = undefined
+      if (this.#startPromise !== due) return
+      this.#startPromise = undefined
       this.#callSafely(() => this.listen())
     })
     return due
@@ -296,19 +296,19 @@ export class Servent extends EventEmitter {
 
   async #start(mesh: ServentMesh): Promise<void> {
     try {
-      await this.#closing
+      await this.#closePromise
       await mesh.start(this.#seeds)
     } catch (error) {
       if (this.#mesh !== mesh) return
       this.#mesh = undefined
-      this.#starting = undefined
+      this.#startPromise = undefined
       void mesh.stop()
-      this.#report(error)
+      this.#reportError(error)
       return
     }
     if (this.#mesh !== mesh) return
     this.#isListening = true
-    this.#starting = undefined
+    this.#startPromise = undefined
     this.#emit('listening')
   }
 
@@ -317,15 +317,15 @@ export class Servent extends EventEmitter {
     this.#isListening = false
     // Let jobs that are waiting out a stall be sent first, or no other node would receive them.
     const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
-    await Promise.all([this.#closing, stopped])
-    if (this.#givenPeer === undefined) await mesh.telepathine.stop()
+    await Promise.all([this.#closePromise, stopped])
+    if (this.#userPeer === undefined) await mesh.telepathine.stop()
     this.#emit('close')
   }
 
   /** Whether jobs must wait. A user-supplied peer's join delays them only until the first servent is discovered. */
   get #isJoining(): boolean {
     const mesh = this.#mesh
-    if (this.#starting !== undefined) return true
+    if (this.#startPromise !== undefined) return true
     return mesh?.joinGate.isActive === true && (this.#seeds.size > 0 || mesh.peers.length === 0)
   }
 
@@ -356,9 +356,9 @@ export class Servent extends EventEmitter {
     const [sent, local] = [snapshot(params), params.map(localSnapshot)]
     const expected = this.#mesh?.peers ?? []
     const clock =
-      this.#givenPeer === undefined ? (this.#options.clock ?? systemClock) : getPeerPort(this.#givenPeer).clock
+      this.#userPeer === undefined ? (this.#options.clock ?? systemClock) : getPeerPort(this.#userPeer).clock
     const startedAt = clock.now()
-    while (this.#starting !== undefined) await this.#starting
+    while (this.#startPromise !== undefined) await this.#startPromise
     const mesh = this.#mesh
     await mesh?.stalls.recovery()
     // Wait at most half of the timeout, to leave time for the known nodes to respond.
@@ -380,50 +380,50 @@ export class Servent extends EventEmitter {
           if (this.#mesh === undefined) throw new TelepathineError('ERR_STOPPED', 'this servent is not listening')
           return this.#mesh.invoke(peer, id, method, params)
         }
-        return invoke(request, method, params, callback, (error) => this.#report(error))
+        return invoke(request, method, params, callback, (error) => this.#reportError(error))
       },
       remove: (peer) => this.#mesh?.remove(peer),
     }
     return {
       id: this.id,
       peerDeps,
-      discovered: (peer) => void this.#emit('peer', peer),
-      gone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#report(error)),
+      onPeerDiscovered: (peer) => void this.#emit('peer', peer),
+      onPeerGone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#reportError(error)),
       // Run user code outside the call's context, or the call's deadline would also cancel everything that the code
       // starts.
-      event: (peer, event, args) => void outsideRequest(() => this.#emit(event, peer, ...args)),
-      perform: async (name, params) => {
+      onEvent: (peer, event, args) => void outsideRequest(() => this.#emit(event, peer, ...args)),
+      runWorker: async (name, params) => {
         // Nodes without the worker respond too. If only nodes known to have it were asked, a job would miss a worker
         // that has only just been created.
         const worker = this.#workers.get(name as string)
         if (worker === undefined || !Array.isArray(params)) return []
         return outsideRequest(() => worker.perform(params, snapshot))
       },
-      invoked: (peer, request) => {
+      onInvocation: (peer, request) => {
         const methods = peer === undefined ? [this.#methods] : [peer.methods, this.#methods]
         const broadcast = this.broadcastInvoke.bind(this)
-        const failed = (error: unknown): void => this.#report(error)
-        return outsideRequest(() => serveInvocation(request, { methods, peer, broadcast, failed }))
+        const onError = (error: unknown): void => this.#reportError(error)
+        return outsideRequest(() => serveInvocation(request, { methods, peer, broadcast, onError }))
       },
-      lost: (peer, error) => {
-        if (!emitSafely(peer, 'error', [error], (thrown) => this.#report(thrown))) this.#report(error)
+      onEventsLost: (peer, error) => {
+        if (!emitSafely(peer, 'error', [error], (thrown) => this.#reportError(thrown))) this.#reportError(error)
       },
-      stopped: () => (this.#mesh === undefined ? undefined : this.close()),
+      onStop: () => (this.#mesh === undefined ? undefined : this.close()),
     }
   }
 
   #emit(event: string, ...values: readonly unknown[]): boolean {
     return emitSafely(this, event, values, (error) => {
       if (event === 'error') warnUnhandledError(toError(error))
-      else this.#report(error)
+      else this.#reportError(error)
     })
   }
 
   #callSafely(run: () => unknown): void {
-    callSafely(run, (error) => this.#report(error))
+    callSafely(run, (error) => this.#reportError(error))
   }
 
-  #report(thrown: unknown): void {
+  #reportError(thrown: unknown): void {
     const error = toError(thrown)
     log('%s: %O', this.id, error)
     if (!this.#emit('error', error)) warnUnhandledError(error)

@@ -29,7 +29,7 @@ export type RunOnAllNodes = (
 export interface WorkerDeps {
   runOnAllNodes: RunOnAllNodes
   /** Reports an exception thrown by user code. */
-  failed(error: unknown): void
+  onError(error: unknown): void
 }
 
 /**
@@ -39,7 +39,7 @@ export interface WorkerDeps {
 export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   /** The worker's name, which is the same on all nodes. */
   readonly name: string
-  readonly #work: WorkerFunction<A, T> | undefined
+  readonly #workFunction: WorkerFunction<A, T> | undefined
   readonly #deps: WorkerDeps
 
   /** @internal */
@@ -51,7 +51,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
       throw invalidArgument('work', work, 'a function')
     }
     this.name = name
-    this.#work = work
+    this.#workFunction = work
     this.#deps = deps
   }
 
@@ -63,7 +63,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
     const job = new Job<A, T>({
       runOnAllNodes: (params, ttlMs, onOutcome) =>
         this.#deps.runOnAllNodes(this as unknown as Worker, params, ttlMs, onOutcome),
-      failed: (error) => this.#deps.failed(error),
+      onError: (error) => this.#deps.onError(error),
     })
     prepare?.(job)
     return job
@@ -81,7 +81,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
    * @param copy copies the data at the moment the function responds
    */
   async perform(params: readonly unknown[], copy: <V>(data: V) => V): Promise<[] | [data: T | undefined]> {
-    const work = this.#work
+    const work = this.#workFunction
     if (work === undefined) return []
     return new Promise((resolve, reject) => {
       let hasResponded = false
@@ -91,11 +91,11 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
         else resolve([copy(data)])
       }
       // Once the worker has responded, an exception can only be reported locally.
-      const failed = (error: unknown): void => (hasResponded ? this.#deps.failed(error) : reject(error))
+      const failed = (error: unknown): void => (hasResponded ? this.#deps.onError(error) : reject(error))
       const returned = (value: unknown, how: 'awaited' | 'direct'): void => {
         if (hasResponded) return
         if (isReturnValueResponse(work, params.length, value, how === 'awaited')) callback(null, value as T)
-        else if (how === 'awaited' && value !== undefined) this.#warnIgnored()
+        else if (how === 'awaited' && value !== undefined) this.#warnReturnValueIgnored()
       }
       callSafely(() => {
         const result: unknown = Reflect.apply(work, this, [...params, callback])
@@ -104,7 +104,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
     })
   }
 
-  #warnIgnored(): void {
+  #warnReturnValueIgnored(): void {
     const worker = `the worker ${describeValue(this.name)}`
     const remedy = 'call it, or declare no more parameters than the job has'
     warnOnce(`result of ${worker}`, `${worker} returned a value, but its job is waiting for the callback: ${remedy}`)

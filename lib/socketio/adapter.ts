@@ -17,7 +17,7 @@ import { SequenceTracker, untrackedSequence } from './recovery/positions.js'
 import type { SocketsChange } from './recovery/recorder.js'
 import { type ClosedSession, eventPacketType, SessionRecovery, type RecoveryOptions } from './recovery/recovery.js'
 import { failedResponseType, RequestTracker, type AdapterResponse, defaultResponseTimeoutMs } from './requests.js'
-import { toSendable, type SocketDetails } from './socket-details.js'
+import { toSendableDetails, type SocketDetails } from './socket-details.js'
 import { type StoppableServer, createShutdownHooks } from './shutdown-hooks.js'
 
 interface Packet {
@@ -69,12 +69,12 @@ export class TelepathineAdapter extends ClusterAdapter {
   readonly #server: LocalServer
   readonly #requests: RequestTracker
   /** Whether the server uses Socket.IO's default parser. */
-  readonly #isJSON: boolean
+  readonly #usesDefaultParser: boolean
   /** Undefined if Socket.IO's connection state recovery is disabled. */
   readonly #recovery: SessionRecovery | undefined
-  readonly #positions: SequenceTracker
-  readonly #channel: RecoveryChannel
-  #unregister: (() => void) | undefined
+  readonly #sequences: SequenceTracker
+  readonly #recoveryChannel: RecoveryChannel
+  #removeShutdownHooks: (() => void) | undefined
 
   /** @param cluster the Socket.IO cluster's name */
   constructor(namespace: Namespace, hub: AdapterHub, cluster: string) {
@@ -86,30 +86,32 @@ export class TelepathineAdapter extends ClusterAdapter {
       receive: (from, content) => runSafely(() => this.#receive(from, content)),
       receiveResponse: (from, content) => runSafely(() => this.#receiveResponse(from, content)),
       onServerLost: (uid) => this.#handleServerLost(uid),
-      onServerFound: (uid) => this.#recovery && this.#channel.exchangeStatus(uid),
+      onServerFound: (uid) => this.#recovery && this.#recoveryChannel.exchangeStatus(uid),
       onRejoin: () => this.#recovery?.handleRejoin(),
       handOff: () => this.#recovery?.beforeShutdown(),
     }
     this.#requests = new RequestTracker(hub, this.#server)
-    this.#isJSON = !namespace.server.opts.parser
+    this.#usesDefaultParser = !namespace.server.opts.parser
     const isRecoveryEnabled = Boolean(namespace.server.opts.connectionStateRecovery)
-    this.#positions = new SequenceTracker(this.uid, hub.clock, isRecoveryEnabled)
-    this.#channel = new RecoveryChannel(hub, this.#server, this.#positions)
+    this.#sequences = new SequenceTracker(this.uid, hub.clock, isRecoveryEnabled)
+    this.#recoveryChannel = new RecoveryChannel(hub, this.#server, this.#sequences)
     if (isRecoveryEnabled)
-      this.#recovery = new SessionRecovery(this, this.uid, hub.clock, this.#positions, this.#channel)
-    if (this.#recovery !== undefined) this.#recovery.recorder.onClosed = (count) => hub.reportGap(count)
+      this.#recovery = new SessionRecovery(this, this.uid, hub.clock, this.#sequences, this.#recoveryChannel)
+    if (this.#recovery !== undefined) this.#recovery.recorder.onConnectionsClosed = (count) => hub.reportGap(count)
   }
 
   override init(): void {
     this.#hub.open(this.#server)
     // Every Socket.IO server has the `/` namespace, so this registers the shutdown hooks once per server.
     if (this.nsp.name === '/')
-      this.#unregister ??= this.#hub.stops.add(createShutdownHooks(this.nsp.server as StoppableServer))
+      this.#removeShutdownHooks ??= this.#hub.shutdownRegistry.add(
+        createShutdownHooks(this.nsp.server as StoppableServer),
+      )
   }
 
   /** Resolves once the other servers have received this server's packets and sessions. */
   override async close(): Promise<void> {
-    this.#unregister?.()
+    this.#removeShutdownHooks?.()
     const handoff = this.#recovery?.close()
     if (handoff !== undefined) await handoff
     this.#hub.close(this.#server)
@@ -118,19 +120,19 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override serverCount(): Promise<number> {
-    return Promise.resolve(1 + this.#hub.others(this.#server).length)
+    return Promise.resolve(1 + this.#hub.otherLiveServers(this.#server).length)
   }
 
   // Unlike in the base class, the following methods take effect immediately, so that order is preserved for local
   // clients too.
 
   override addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
-    this.#publish(MessageType.SOCKETS_JOIN, opts, { rooms })
+    this.#publishSocketsChange(MessageType.SOCKETS_JOIN, opts, { rooms })
     return super.addSockets(localOnly(opts), rooms)
   }
 
   override delSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
-    this.#publish(MessageType.SOCKETS_LEAVE, opts, { rooms })
+    this.#publishSocketsChange(MessageType.SOCKETS_LEAVE, opts, { rooms })
     return super.delSockets(localOnly(opts), rooms)
   }
 
@@ -139,17 +141,17 @@ export class TelepathineAdapter extends ClusterAdapter {
     if (opts.rooms.size === 0 && this.#hub.isClosed(this.#server)) return Promise.resolve()
     // The same applies after `peer.stop()`, because the message would be sent if the peer restarted.
     const isOwn = opts.rooms.size === 0 && this.#hub.isStopped
-    this.#publish(MessageType.DISCONNECT_SOCKETS, isOwn ? localOnly(opts) : opts, { close })
+    this.#publishSocketsChange(MessageType.DISCONNECT_SOCKETS, isOwn ? localOnly(opts) : opts, { close })
     return super.disconnectSockets(localOnly(opts), close)
   }
 
-  #publish(type: MessageType, opts: BroadcastOptions, rest: object): void {
+  #publishSocketsChange(type: MessageType, opts: BroadcastOptions, rest: object): void {
     const { flags = {} } = opts
-    const number = flags.local ? undefined : this.#positions.next
-    const change = { opts: toWire(opts), ...rest, number }
+    const number = flags.local ? undefined : this.#sequences.next
+    const change = { opts: toWireOptions(opts), ...rest, number }
     if (!flags.local) {
       this.#hub.publish(this.#server, [type, change])
-      this.#positions.markSent()
+      this.#sequences.markSent()
     }
     this.#recovery?.recorder.recordChange(this.uid, type, change)
   }
@@ -159,11 +161,11 @@ export class TelepathineAdapter extends ClusterAdapter {
     const { type, data, id } = packet
     const isCounted = isRecoverable(packet, flags) && !flags.local
     const isForOwnSockets = rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
-    const number = isCounted && !isForOwnSockets ? this.#positions.next : undefined
+    const number = isCounted && !isForOwnSockets ? this.#sequences.next : undefined
     // A packet with an ack ID isn't forwarded, because only a client of this server can acknowledge it.
     if (!flags.local && id === undefined) {
       if (this.#hub.hasReceivers(this.#server)) {
-        const payload = toPayload(data, flags, this.#isJSON)
+        const payload = toPayload(data, flags, this.#usesDefaultParser)
         const content: BroadcastMessage = [
           type,
           payload.data,
@@ -174,7 +176,7 @@ export class TelepathineAdapter extends ClusterAdapter {
         ]
         this.#hub.publish(this.#server, content, flags.volatile, isForOwnSockets)
       }
-      if (number !== undefined) this.#positions.markSent()
+      if (number !== undefined) this.#sequences.markSent()
     }
     this.#sendToClients(this.uid, packet, opts, number)
     return Promise.resolve()
@@ -218,19 +220,19 @@ export class TelepathineAdapter extends ClusterAdapter {
   ): void {
     const { flags = {} } = opts
     // Socket.IO calls `serverCount` next, and expects that many counts regardless of which servers respond.
-    const others = this.#hub.others(this.#server).length
+    const others = this.#hub.otherLiveServers(this.#server).length
     let clients = 0
     const settled = (error: Error | undefined, responses: readonly AdapterResponse[]): void => {
       if (error !== undefined) return
       for (let i = 0; i < others; i++) counted(0)
       counted(responses.reduce((sum, { clientCount = 0 }) => sum + clientCount, clients))
     }
-    const isLocal = this.#isLocal(opts)
+    const isLocal = this.#isLocalOnly(opts)
     if (!isLocal) {
-      const payload = toPayload(packet.data, flags, this.#isJSON)
+      const payload = toPayload(packet.data, flags, this.#usesDefaultParser)
       this.#requests.send({
         type: MessageType.BROADCAST,
-        data: { packet: { ...packet, data: payload.data }, opts: { ...toWire(opts), flags: payload.flags } },
+        data: { packet: { ...packet, data: payload.data }, opts: { ...toWireOptions(opts), flags: payload.flags } },
         timeoutMs: flags.timeout || defaultResponseTimeoutMs,
         settled: (error, responses) => runSafely(() => settled(error, responses)),
         acknowledged,
@@ -260,11 +262,11 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   #fetchRemoteSockets(opts: BroadcastOptions, rest?: object): Promise<NonNullable<AdapterResponse['sockets']>> {
-    if (this.#isLocal(opts)) return Promise.resolve([])
+    if (this.#isLocalOnly(opts)) return Promise.resolve([])
     return new Promise((resolve, reject) =>
       this.#requests.send({
         type: MessageType.FETCH_SOCKETS,
-        data: { opts: toWire(opts), ...rest },
+        data: { opts: toWireOptions(opts), ...rest },
         timeoutMs: opts.flags?.timeout || defaultResponseTimeoutMs,
         settled: (error, responses) =>
           error ? reject(error) : resolve(responses.flatMap(({ sockets }) => sockets ?? [])),
@@ -275,7 +277,7 @@ export class TelepathineAdapter extends ClusterAdapter {
   /** Never rejects, because Socket.IO doesn't await the result, and an unhandled rejection would crash the process. */
   override serverSideEmit(packet: unknown[]): Promise<void> {
     const last = packet.at(-1)
-    if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warn)
+    if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warnAboutError)
     const settled = (error: unknown, responses: readonly AdapterResponse[]): void => {
       runSafely(() =>
         last(
@@ -293,7 +295,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     return Promise.resolve()
   }
 
-  #isLocal({ flags }: BroadcastOptions): boolean {
+  #isLocalOnly({ flags }: BroadcastOptions): boolean {
     return flags?.local === true || this.#hub.isAlone(this.#server)
   }
 
@@ -313,7 +315,7 @@ export class TelepathineAdapter extends ClusterAdapter {
         respond(data)
       } catch (error) {
         if (!('sockets' in data)) throw error
-        respond({ ...data, sockets: (data.sockets as SocketDetails[]).map(toSendable) })
+        respond({ ...data, sockets: (data.sockets as SocketDetails[]).map(toSendableDetails) })
       }
     } catch (error) {
       const reason = error instanceof Error ? error.message : inspect(error)
@@ -350,17 +352,17 @@ export class TelepathineAdapter extends ClusterAdapter {
       MessageType | typeof recoveryMessageType | typeof failedResponseType,
       AdapterResponse,
     ]
-    if (type === recoveryMessageType) void this.#channel.receive(uid, data).catch(warn)
+    if (type === recoveryMessageType) void this.#recoveryChannel.receive(uid, data).catch(warnAboutError)
     else this.#requests.receive(uid, type, data)
   }
 
   #handleServerLost(uid: string): void {
-    this.#channel.handleServerLost(uid)
+    this.#recoveryChannel.handleServerLost(uid)
     this.#requests.handleServerLost(uid)
   }
 }
 
-function toWire({ rooms, except, flags = {} }: BroadcastOptions): WireOptions {
+function toWireOptions({ rooms, except, flags = {} }: BroadcastOptions): WireOptions {
   return { rooms: [...rooms], except: [...(except ?? [])], flags }
 }
 
@@ -380,10 +382,10 @@ function runSafely(run: () => void): void {
   try {
     run()
   } catch (error) {
-    warn(error)
+    warnAboutError(error)
   }
 }
 
-function warn(error: unknown): void {
+function warnAboutError(error: unknown): void {
   warnUnhandledError(error instanceof Error ? error : new Error(inspect(error)))
 }

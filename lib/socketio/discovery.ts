@@ -3,7 +3,7 @@ import { maxMessageBytes } from './message.js'
 import type { RemotePeer } from './remote-peer.js'
 
 /** How long a message is buffered for peers that haven't been discovered yet during the join. */
-const retentionMs = 10_000
+const earlyMessageRetentionMs = 10_000
 
 /** A message that was published while the peer was joining. */
 export interface EarlyMessage {
@@ -20,14 +20,14 @@ interface BufferedMessage extends EarlyMessage {
 }
 
 /** Is notified of servers that receive a request even though they were unknown when it was sent. */
-export interface SearchListener {
+export interface ServerSearchListener {
   found(uid: string): void
   /** Called when no more servers will be found. */
   done(): void
 }
 
 interface ServerSearch {
-  readonly listener: SearchListener
+  readonly listener: ServerSearchListener
   readonly group: string
   /** Live peers that receive the request, but haven't sent their server lists yet. */
   readonly peers: Set<RemotePeer>
@@ -42,9 +42,9 @@ interface ServerSearch {
  */
 export class ServerDiscovery {
   readonly #port: PeerPort
-  readonly #messages = new Set<BufferedMessage>()
+  readonly #bufferedMessages = new Set<BufferedMessage>()
   readonly #searches = new Set<ServerSearch>()
-  #bytes = 0
+  #bufferedBytes = 0
   #resolveJoined: (() => void) | undefined
 
   constructor(port: PeerPort) {
@@ -60,7 +60,7 @@ export class ServerDiscovery {
   }
 
   get hasMessages(): boolean {
-    return this.#messages.size > 0
+    return this.#bufferedMessages.size > 0
   }
 
   handleStart(): void {
@@ -70,12 +70,12 @@ export class ServerDiscovery {
   bufferMessage(message: EarlyMessage): void {
     const at = this.#port.clock.now()
     const bytes = message.parts.reduce((sum, { length }) => sum + length, 0)
-    this.#messages.add({ ...message, at, bytes })
-    this.#bytes += bytes
-    for (const oldest of this.#messages) {
-      if (this.#bytes <= maxMessageBytes && at - oldest.at <= retentionMs) break
-      this.#messages.delete(oldest)
-      this.#bytes -= oldest.bytes
+    this.#bufferedMessages.add({ ...message, at, bytes })
+    this.#bufferedBytes += bytes
+    for (const oldest of this.#bufferedMessages) {
+      if (this.#bufferedBytes <= maxMessageBytes && at - oldest.at <= earlyMessageRetentionMs) break
+      this.#bufferedMessages.delete(oldest)
+      this.#bufferedBytes -= oldest.bytes
     }
   }
 
@@ -84,15 +84,15 @@ export class ServerDiscovery {
    * a time.
    */
   waitForJoin(): Promise<void> | undefined {
-    return this.#messages.size === 0 ? undefined : new Promise((resolve) => (this.#resolveJoined = resolve))
+    return this.#bufferedMessages.size === 0 ? undefined : new Promise((resolve) => (this.#resolveJoined = resolve))
   }
 
   /** Handles the discovery of a peer that has servers. Returns the buffered messages to send to it. */
   handlePeerFound(peer: RemotePeer): EarlyMessage[] {
-    const startedAt = this.#port.startOf(peer.name)
+    const startedAt = this.#port.getStartTime(peer.name)
     for (const { at, peers } of this.#searches) if (at !== undefined && startedAt <= at) peers.add(peer)
-    const since = Math.max(startedAt, this.#port.clock.now() - retentionMs)
-    return [...this.#messages].filter(({ at }) => at >= since)
+    const since = Math.max(startedAt, this.#port.clock.now() - earlyMessageRetentionMs)
+    return [...this.#bufferedMessages].filter(({ at }) => at >= since)
   }
 
   /** Call this when a peer has sent its server list, or is gone. */
@@ -100,24 +100,24 @@ export class ServerDiscovery {
     for (const search of this.#searches) {
       if (!search.peers.delete(peer)) continue
       if (peer.isAlive) for (const [uid, group] of peer.servers) if (group === search.group) search.listener.found(uid)
-      this.#endIfDone(search)
+      this.#finishSearchIfDone(search)
     }
   }
 
   /** Call this when the local peer has joined or is stopping. */
   finishJoin(): void {
-    this.#messages.clear()
-    this.#bytes = 0
+    this.#bufferedMessages.clear()
+    this.#bufferedBytes = 0
     this.#resolveJoined?.()
     this.#resolveJoined = undefined
     for (const search of this.#searches) {
       search.at = undefined
-      this.#endIfDone(search)
+      this.#finishSearchIfDone(search)
     }
   }
 
   /** Starts a search, and returns a function that cancels it. Returns undefined if all servers are already known. */
-  search(group: string, remotes: Iterable<RemotePeer>, listener: SearchListener): (() => void) | undefined {
+  search(group: string, remotes: Iterable<RemotePeer>, listener: ServerSearchListener): (() => void) | undefined {
     const peers = new Set([...remotes].filter(({ isAlive, hasServerList }) => isAlive && !hasServerList))
     const { isStarting, isRunning, clock } = this.#port
     const at = isStarting || (isRunning && this.isJoining) ? clock.now() : undefined
@@ -127,7 +127,7 @@ export class ServerDiscovery {
     return () => void this.#searches.delete(search)
   }
 
-  #endIfDone(search: ServerSearch): void {
+  #finishSearchIfDone(search: ServerSearch): void {
     if (search.peers.size > 0 || search.at !== undefined) return
     this.#searches.delete(search)
     search.listener.done()

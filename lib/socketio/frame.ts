@@ -23,8 +23,8 @@ export const partHeaderBytes = 4
 export const maxFrameBytes = 64 * 1024
 const maxPartBytes = 48 * 1024
 
-const lastBit = 0x8000_0000
-const startBit = 0x4000_0000
+const lastPartBit = 0x8000_0000
+const streamStartBit = 0x4000_0000
 const lengthMask = 0x3fff_ffff
 
 export interface FrameHeader {
@@ -65,10 +65,10 @@ export function readHeader(frame: Buffer): FrameHeader | undefined {
  * so that a small one doesn't have to be copied.
  */
 export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
-  const start = kind === 'start' ? startBit : 0
+  const start = kind === 'start' ? streamStartBit : 0
   const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
   if (message.length <= maxPartBytes) {
-    bytes.writeUInt32BE(lastBit + start + message.length - partHeaderBytes)
+    bytes.writeUInt32BE(lastPartBit + start + message.length - partHeaderBytes)
     return [bytes]
   }
   const parts: Buffer[] = []
@@ -77,7 +77,7 @@ export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
     const content = bytes.subarray(at, at + step)
     const part = Buffer.allocUnsafe(partHeaderBytes + content.length)
     const isLast = at + step >= bytes.length
-    part.writeUInt32BE((isLast ? lastBit : 0) + (at === partHeaderBytes ? start : 0) + content.length)
+    part.writeUInt32BE((isLast ? lastPartBit : 0) + (at === partHeaderBytes ? start : 0) + content.length)
     part.set(content, partHeaderBytes)
     parts.push(part)
   }
@@ -86,7 +86,9 @@ export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
 
 /** Whether a frame's first part starts a new stream. */
 export function startsStream(frame: Buffer): boolean {
-  return frame.length >= frameHeaderBytes + partHeaderBytes && (frame.readUInt32BE(frameHeaderBytes) & startBit) !== 0
+  return (
+    frame.length >= frameHeaderBytes + partHeaderBytes && (frame.readUInt32BE(frameHeaderBytes) & streamStartBit) !== 0
+  )
 }
 
 /** Calls `onPart` for each part in a frame. Returns false if it reaches a malformed part. */
@@ -98,7 +100,7 @@ export function readParts(frame: Buffer, onPart: (bytes: Buffer, isLast: boolean
     at += partHeaderBytes
     const end = at + (header & lengthMask)
     if (end > frame.length) return false
-    onPart(frame.subarray(at, end), header >= lastBit, (header & startBit) !== 0)
+    onPart(frame.subarray(at, end), header >= lastPartBit, (header & streamStartBit) !== 0)
     at = end
   }
   return true

@@ -1,16 +1,16 @@
 import { type Clock, maxTimerDelayMs } from '../common/time/clock.js'
 import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
-import { systemName, userKey } from '../peer/names.js'
+import { fromSystemKey, userKey } from '../peer/names.js'
 import type { PeerObserver, PeerPort } from '../peer/port.js'
-import { ServerDiscovery, type SearchListener } from './discovery.js'
+import { ServerDiscovery, type ServerSearchListener } from './discovery.js'
 import { frameMagic, partHeaderBytes, readHeader, splitIntoParts, version } from './frame.js'
 import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
 import { type MessageImportance, RemotePeer } from './remote-peer.js'
 import type { ShutdownRegistry } from '../peer/shutdown/hooks.js'
 
 /** The name of the advert that a peer with Socket.IO servers publishes. Its value is the frame format's version. */
-const advertName = 'io'
+const advertisementName = 'io'
 /** How long messages are kept for a failed peer, in case it was only stalled. */
 const failedPeerRetentionMs = 30_000
 /** How long a closing server waits for the others to acknowledge its packets. */
@@ -18,7 +18,7 @@ const closeTimeoutMs = 10_000
 /** For this long after a peer joins, it may have servers that aren't known here yet. */
 const recentJoinMs = 1_000
 const ackDelayMs = 50
-const checkIntervalMs = 1_000
+const maintenanceIntervalMs = 1_000
 
 /** The hub's view of one namespace on a local Socket.IO server. */
 export interface LocalServer {
@@ -57,14 +57,14 @@ export class AdapterHub implements PeerObserver {
   readonly frameByte = frameMagic
   readonly #port: PeerPort
   readonly #discovery: ServerDiscovery
-  readonly #local = new Map<string, LocalServer>()
+  readonly #localServers = new Map<string, LocalServer>()
   readonly #groups = new Map<string, ServerGroup>()
   /** Bounded by the number of known peers. */
-  readonly #remotes = new Map<string, RemotePeer>()
+  readonly #remotePeers = new Map<string, RemotePeer>()
   /** Peers with messages that have been queued since the last flush. */
-  readonly #unflushed = new Set<RemotePeer>()
+  readonly #unflushedPeers = new Set<RemotePeer>()
   /** While this peer is stopped, the groups that had servers on other live peers. */
-  readonly #leftGroups = new Set<string>()
+  readonly #groupsLeftOnStop = new Set<string>()
   /**
    * The first sequence number to use for a new remote peer. It never goes back, because a peer that was forgotten here
    * may still remember the old numbers.
@@ -76,11 +76,11 @@ export class AdapterHub implements PeerObserver {
   #isAdvertised = false
   #isStopped = false
   /** Whether shutdown is waiting for acknowledgments. */
-  #isStopWaiting = false
+  #isShutdownAwaitingAcks = false
   /** The number of packets that were emitted after the final flush, while other servers were still running. */
-  #latePackets = 0
-  #cancelAcknowledge: (() => void) | undefined
-  #cancelCheck: (() => void) | undefined
+  #latePacketCount = 0
+  #cancelDelayedAck: (() => void) | undefined
+  #cancelMaintenance: (() => void) | undefined
 
   /** Returns a peer's hub. The hub outlives its last server, so that no message is delivered twice. */
   static of(port: PeerPort): AdapterHub {
@@ -94,7 +94,7 @@ export class AdapterHub implements PeerObserver {
     port.shutdown.add({ flush: () => this.#handOffAndDeliver() })
   }
 
-  get stops(): ShutdownRegistry {
+  get shutdownRegistry(): ShutdownRegistry {
     return this.#port.shutdown
   }
 
@@ -120,28 +120,28 @@ export class AdapterHub implements PeerObserver {
   }
 
   open(server: LocalServer): void {
-    this.#local.set(server.uid, server)
+    this.#localServers.set(server.uid, server)
     this.#getOrCreateGroup(server.group).local.add(server)
-    this.#postToAll([HubMessageKind.opened, server.uid, server.group])
+    this.#enqueueForAllPeers([HubMessageKind.opened, server.uid, server.group])
     for (const uid of this.knownServers(server)) server.onServerFound?.(uid)
   }
 
   close(server: LocalServer): void {
-    if (!this.#local.delete(server.uid)) return
+    if (!this.#localServers.delete(server.uid)) return
     const { local } = this.#getOrCreateGroup(server.group)
     local.delete(server)
     for (const other of local) other.onServerLost(server.uid)
-    this.#removeIfEmpty(server.group)
-    this.#postToAll([HubMessageKind.closed, server.uid])
+    this.#removeGroupIfEmpty(server.group)
+    this.#enqueueForAllPeers([HubMessageKind.closed, server.uid])
   }
 
   /** Resolves once all live peers have acknowledged the packets sent so far, or after `ms`. */
   async waitForDelivery(ms = closeTimeoutMs): Promise<void> {
-    await Promise.all([...this.#remotes.values()].map((peer) => peer.waitForDelivery(ms)))
+    await Promise.all([...this.#remotePeers.values()].map((peer) => peer.waitForDelivery(ms)))
   }
 
   /** Returns the UIDs of the other live servers in the group. */
-  others({ uid: own, group }: LocalServer): string[] {
+  otherLiveServers({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? emptyGroup
     const uids = [...local].flatMap(({ uid }) => (uid === own ? [] : [uid]))
     for (const [{ isAlive }, servers] of remote) if (isAlive) uids.push(...servers)
@@ -158,14 +158,14 @@ export class AdapterHub implements PeerObserver {
 
   /** Whether this peer has stopped while other servers in the group were still running. */
   hasLeft({ group }: LocalServer): boolean {
-    return this.#leftGroups.has(group)
+    return this.#groupsLeftOnStop.has(group)
   }
 
   /**
    * Notifies the listener of servers that will receive a message sent now, but aren't in {@link AdapterHub.others} yet.
    */
-  search({ group }: LocalServer, searcher: SearchListener): (() => void) | undefined {
-    return this.#discovery.search(group, this.#remotes.values(), searcher)
+  searchForServers({ group }: LocalServer, searcher: ServerSearchListener): (() => void) | undefined {
+    return this.#discovery.search(group, this.#remotePeers.values(), searcher)
   }
 
   /** Reports that a server has missed packets, and has disconnected clients so that they notice the gap. */
@@ -175,24 +175,26 @@ export class AdapterHub implements PeerObserver {
       subject: 'Socket.IO gap',
       cause: `a Socket.IO server missed packets from another server, and disconnected ${clients} clients`,
       remedy: 'look for a peer that was partitioned, stalled or crashed',
-      reportLostMessages: 'packets',
+      lossKind: 'packets',
     })
   }
 
   isClosed({ uid }: LocalServer): boolean {
-    return !this.#local.has(uid)
+    return !this.#localServers.has(uid)
   }
 
   /** Whether no other server can respond to this one. */
   isAlone(server: LocalServer): boolean {
     if (this.isClosed(server)) return true
-    return this.#isStopped && !this.#port.isStarting ? this.others(server).length === 0 : !this.hasReceivers(server)
+    return this.#isStopped && !this.#port.isStarting
+      ? this.otherLiveServers(server).length === 0
+      : !this.hasReceivers(server)
   }
 
   /** Whether any other server can receive a message from this one. */
   hasReceivers(server: LocalServer): boolean {
-    const { cluster, local } = this.#groups.get(server.group) ?? newGroup(server.group)
-    for (const peer of this.#remotes.values()) if (peer.isInCluster(cluster)) return true
+    const { cluster, local } = this.#groups.get(server.group) ?? createServerGroup(server.group)
+    for (const peer of this.#remotePeers.values()) if (peer.isInCluster(cluster)) return true
     return local.size > (local.has(server) ? 1 : 0) || this.#discovery.isJoining
   }
 
@@ -206,14 +208,15 @@ export class AdapterHub implements PeerObserver {
    */
   publish(server: LocalServer, content: unknown, isVolatile = false, isOptional = false): void {
     if (!this.hasReceivers(server)) return
-    const { cluster, local } = this.#groups.get(server.group) ?? newGroup(server.group)
+    const { cluster, local } = this.#groups.get(server.group) ?? createServerGroup(server.group)
     const message = encodeMessage([HubMessageKind.message, server.uid, content])
     const parts = splitIntoParts(message)
     const importance = isVolatile || isOptional ? 'optional' : 'packet'
-    if (importance === 'packet' && this.hasLeft(server)) this.#latePackets++
-    for (const other of local) if (other !== server) this.#loopBack(message, other)
-    for (const peer of this.#remotes.values()) {
-      if (peer.isInCluster(cluster) && (!isVolatile || peer.isReady)) this.#postFrom(server, peer, parts, importance)
+    if (importance === 'packet' && this.hasLeft(server)) this.#latePacketCount++
+    for (const other of local) if (other !== server) this.#deliverLocally(message, other)
+    for (const peer of this.#remotePeers.values()) {
+      if (peer.isInCluster(cluster) && (!isVolatile || peer.isReady))
+        this.#enqueueFromServer(server, peer, parts, importance)
     }
     if (!isVolatile && this.#discovery.isJoining)
       this.#discovery.bufferMessage({ uid: server.uid, group: server.group, parts })
@@ -226,35 +229,35 @@ export class AdapterHub implements PeerObserver {
    */
   respond(server: LocalServer, to: string, content: unknown, importance?: MessageImportance): void {
     const message = encodeMessage([HubMessageKind.response, server.uid, content, to])
-    const local = this.#local.get(to)
-    if (local !== undefined) return this.#loopBack(message, local)
-    for (const peer of this.#remotes.values())
-      if (peer.servers.has(to)) this.#post(peer, splitIntoParts(message), importance)
+    const local = this.#localServers.get(to)
+    if (local !== undefined) return this.#deliverLocally(message, local)
+    for (const peer of this.#remotePeers.values())
+      if (peer.servers.has(to)) this.#enqueueForPeer(peer, splitIntoParts(message), importance)
   }
 
   // ---- Peer events
 
   started(): void {
     this.#startedAt = this.clock.now()
-    this.#isAdvertised = this.#isStopWaiting = this.#isStopped = false
-    for (const server of this.#local.values()) if (this.hasLeft(server)) server.onRejoin?.()
-    this.#leftGroups.clear()
-    this.#latePackets = 0
+    this.#isAdvertised = this.#isShutdownAwaitingAcks = this.#isStopped = false
+    for (const server of this.#localServers.values()) if (this.hasLeft(server)) server.onRejoin?.()
+    this.#groupsLeftOnStop.clear()
+    this.#latePacketCount = 0
     this.#discovery.handleStart()
-    this.#check()
+    this.#runMaintenance()
   }
 
   #handOffAndDeliver(): Promise<void> | undefined {
     // Packets that are buffered for a restart must not delay a repeated `stop()`.
     if (this.#isStopped && !this.#port.isStarting) return undefined
-    const steps = [...this.#local.values()].map((server) => server.handOff?.())
+    const steps = [...this.#localServers.values()].map((server) => server.handOff?.())
     const first = [...steps, this.#discovery.waitForJoin()].filter((step) => step !== undefined)
-    const isPending = [...this.#remotes.values()].some((peer) => peer.blocksShutdown)
+    const isPending = [...this.#remotePeers.values()].some((peer) => peer.blocksShutdown)
     if (first.length === 0 && !isPending) return undefined
-    this.#isStopWaiting = true
+    this.#isShutdownAwaitingAcks = true
     return Promise.all(first)
       .then(() => this.waitForDelivery(maxTimerDelayMs))
-      .then(() => void (this.#isStopWaiting = false))
+      .then(() => void (this.#isShutdownAwaitingAcks = false))
   }
 
   startCancelled(): void {
@@ -264,14 +267,14 @@ export class AdapterHub implements PeerObserver {
       subject: 'Socket.IO start',
       cause: 'this peer was stopped while starting, so its Socket.IO packets reached no other peer',
       remedy: 'await ready() before stop()',
-      reportLostMessages: 'packets',
+      lossKind: 'packets',
     })
   }
 
   stopping(): void {
-    for (const peer of this.#remotes.values()) {
-      if (peer.isAlive) for (const group of peer.servers.values()) this.#leftGroups.add(group)
-      if (peer.flushFinal() && !(this.#isStopWaiting && peer.hasUnackedPackets)) continue
+    for (const peer of this.#remotePeers.values()) {
+      if (peer.isAlive) for (const group of peer.servers.values()) this.#groupsLeftOnStop.add(group)
+      if (peer.flushFinal() && !(this.#isShutdownAwaitingAcks && peer.hasUnackedPackets)) continue
       const remedy = peer.isAlive ? 'raise the timeoutMS option of stop()' : 'that peer is not responding'
       const cause = `Socket.IO servers at ${peer.name} may be missing the last packets from this stopped peer`
       this.#port.reporter.report({
@@ -279,20 +282,20 @@ export class AdapterHub implements PeerObserver {
         subject: peer.name,
         cause,
         remedy,
-        reportLostMessages: 'packets',
+        lossKind: 'packets',
       })
     }
-    this.#cancelAcknowledge?.()
-    this.#cancelCheck?.()
-    this.#cancelAcknowledge = this.#cancelCheck = undefined
-    for (const peer of this.#remotes.values()) this.#removeRemote(peer)
+    this.#cancelDelayedAck?.()
+    this.#cancelMaintenance?.()
+    this.#cancelDelayedAck = this.#cancelMaintenance = undefined
+    for (const peer of this.#remotePeers.values()) this.#removeRemote(peer)
     this.#discovery.finishJoin()
     this.#isStopped = true
   }
 
   stopped(): void {
-    const count = this.#latePackets
-    this.#latePackets = 0
+    const count = this.#latePacketCount
+    this.#latePacketCount = 0
     // If the peer is restarting, the packets will still be delivered.
     if (this.#port.isStarting) return
     this.#port.reporter.report({
@@ -301,7 +304,7 @@ export class AdapterHub implements PeerObserver {
       cause:
         "Socket.IO packets that were emitted while this peer was leaving the cluster haven't reached other servers",
       remedy: 'clear any timers that emit, and either pass grace to stop() or await io.close() first',
-      reportLostMessages: 'packets',
+      lossKind: 'packets',
       count,
     })
   }
@@ -311,11 +314,11 @@ export class AdapterHub implements PeerObserver {
       if (notice.kind === 'joined') this.#discovery.finishJoin()
       if (notice.kind === 'peer:start') this.#lastJoiner = { name: notice.peer, at: this.clock.now() }
       if (notice.kind === 'set') {
-        if (userKey(notice.key) === undefined && systemName(notice.key) === advertName)
+        if (userKey(notice.key) === undefined && fromSystemKey(notice.key) === advertisementName)
           this.#getOrCreateRemote(notice.peer)
         continue
       }
-      const peer = 'peer' in notice ? this.#remotes.get(notice.peer) : undefined
+      const peer = 'peer' in notice ? this.#remotePeers.get(notice.peer) : undefined
       if (peer === undefined) continue
       if (notice.kind === 'peer:new') {
         // Remove the old incarnation. If the new one has servers, its advert will add the peer again.
@@ -327,16 +330,16 @@ export class AdapterHub implements PeerObserver {
   }
 
   linkUp(name: string): void {
-    this.#remotes.get(name)?.resend()
+    this.#remotePeers.get(name)?.resend()
   }
 
   /** Resending opens a new connection, which either recovers the lost messages or reveals that the process is gone. */
   linkDown(name: string, how: LinkDown): void {
-    if (how === 'closed') this.#remotes.get(name)?.resend()
+    if (how === 'closed') this.#remotePeers.get(name)?.resend()
   }
 
   drained(name: string): void {
-    this.#remotes.get(name)?.handleDrain()
+    this.#remotePeers.get(name)?.handleDrain()
   }
 
   frame(bytes: Uint8Array, from: string): void {
@@ -351,11 +354,11 @@ export class AdapterHub implements PeerObserver {
     if (header.sender !== peer.incarnation || (header.receiver !== 0 && header.receiver !== this.#port.incarnation))
       return
     peer.acknowledged(header, frame)
-    this.#startIfClosed(peer)
+    this.#ensureStreamStarted(peer)
     if (!peer.receive(header, frame)) this.#port.rejected(from, 'malformed Socket.IO adapter frame')
-    this.#cancelAcknowledge ??= this.#port.clock.after(ackDelayMs, () => {
-      this.#cancelAcknowledge = undefined
-      for (const each of this.#remotes.values()) each.sendAck()
+    this.#cancelDelayedAck ??= this.#port.clock.after(ackDelayMs, () => {
+      this.#cancelDelayedAck = undefined
+      for (const each of this.#remotePeers.values()) each.sendAck()
     })
   }
 
@@ -368,27 +371,31 @@ export class AdapterHub implements PeerObserver {
    * @param sender the peer's incarnation according to a frame, which can arrive before any gossip about it
    */
   #getOrCreateRemote(name: string, sender = 0): RemotePeer {
-    let peer = this.#remotes.get(name)
+    let peer = this.#remotePeers.get(name)
     if (peer !== undefined) return peer
-    peer = new RemotePeer(name, this.#port, this.#initialSequence, (message) => this.#receive(peer!, message))
-    this.#remotes.set(name, peer)
+    peer = new RemotePeer(name, this.#port, this.#initialSequence, (message) =>
+      this.#handleRemoteMessage(peer!, message),
+    )
+    this.#remotePeers.set(name, peer)
     const { incarnation = 0, state } = this.#port.state.view.peer(name) ?? {}
     peer.incarnation = Math.max(incarnation, sender)
     peer.isAlive = state === 'alive' || state === 'suspect'
     peer.failedAt = this.#port.clock.now()
-    this.#startIfClosed(peer)
+    this.#ensureStreamStarted(peer)
     if (peer.isAlive || sender > 0) {
-      for (const message of this.#discovery.handlePeerFound(peer)) this.#postFrom(message, peer, message.parts)
+      for (const message of this.#discovery.handlePeerFound(peer)) this.#enqueueFromServer(message, peer, message.parts)
     }
     return peer
   }
 
-  #startIfClosed(peer: RemotePeer): void {
+  #ensureStreamStarted(peer: RemotePeer): void {
     if (peer.isOpen) return
     // A peer's last frames can arrive after its leave message.
     const member = this.#port.state.view.peer(peer.name)
     if (member?.state === 'left' && member.incarnation >= peer.incarnation) return
-    peer.start(encodeMessage([HubMessageKind.servers, [...this.#local.values()].map(({ uid, group }) => [uid, group])]))
+    peer.start(
+      encodeMessage([HubMessageKind.servers, [...this.#localServers.values()].map(({ uid, group }) => [uid, group])]),
+    )
     this.#scheduleFlush(peer)
   }
 
@@ -397,12 +404,12 @@ export class AdapterHub implements PeerObserver {
     this.#removeServers(peer)
     peer.resetForIncarnation(incarnation)
     this.#discovery.handlePeerSettled(peer)
-    this.#startIfClosed(peer)
+    this.#ensureStreamStarted(peer)
   }
 
   #handlePeerAlive(peer: RemotePeer): void {
     peer.isAlive = true
-    this.#startIfClosed(peer)
+    this.#ensureStreamStarted(peer)
     peer.resend()
     for (const [uid, group] of peer.servers)
       for (const server of this.#getOrCreateGroup(group).local) server.onServerFound?.(uid)
@@ -421,11 +428,11 @@ export class AdapterHub implements PeerObserver {
     peer.close()
     this.#removeServers(peer)
     this.#discovery.handlePeerSettled(peer)
-    this.#remotes.delete(peer.name)
-    this.#unflushed.delete(peer)
+    this.#remotePeers.delete(peer.name)
+    this.#unflushedPeers.delete(peer)
   }
 
-  #receive(peer: RemotePeer, message: Buffer): void {
+  #handleRemoteMessage(peer: RemotePeer, message: Buffer): void {
     const [kind, uid, third, to] = decodeMessage(message) ?? []
     if (kind === HubMessageKind.servers && Array.isArray(uid)) {
       this.#removeServers(peer)
@@ -439,7 +446,7 @@ export class AdapterHub implements PeerObserver {
       first?.receive(uid, third)
       for (const server of others) server.receive(uid, decodeMessage(message)?.[2])
     } else if (kind === HubMessageKind.response) {
-      this.#local.get(to as string)?.receiveResponse(uid, third)
+      this.#localServers.get(to as string)?.receiveResponse(uid, third)
     } else if (kind === HubMessageKind.opened) {
       this.#addServer(peer, uid, third)
     } else if (kind === HubMessageKind.closed) {
@@ -471,7 +478,7 @@ export class AdapterHub implements PeerObserver {
     remote.get(peer)?.delete(uid)
     if (remote.get(peer)?.size === 0) remote.delete(peer)
     this.#notifyServerLost(uid, name)
-    this.#removeIfEmpty(name)
+    this.#removeGroupIfEmpty(name)
   }
 
   #notifyServerLost(uid: string, group: string): void {
@@ -480,85 +487,85 @@ export class AdapterHub implements PeerObserver {
 
   #getOrCreateGroup(name: string): ServerGroup {
     let group = this.#groups.get(name)
-    if (group === undefined) this.#groups.set(name, (group = newGroup(name)))
+    if (group === undefined) this.#groups.set(name, (group = createServerGroup(name)))
     return group
   }
 
-  #removeIfEmpty(name: string): void {
+  #removeGroupIfEmpty(name: string): void {
     const group = this.#groups.get(name)
     if (group?.local.size === 0 && group.remote.size === 0) this.#groups.delete(name)
   }
 
   // ---- Sending
 
-  #loopBack(message: Uint8Array, to: LocalServer): void {
+  #deliverLocally(message: Uint8Array, to: LocalServer): void {
     queueMicrotask(() => {
-      if (!this.#local.has(to.uid)) return
+      if (!this.#localServers.has(to.uid)) return
       const [kind, from, content] = decodeMessage(message.subarray(partHeaderBytes)) as [number, string, unknown]
       if (kind === HubMessageKind.response) to.receiveResponse(from, content)
       else to.receive(from, content)
     })
   }
 
-  #postToAll(fields: readonly unknown[]): void {
+  #enqueueForAllPeers(fields: readonly unknown[]): void {
     const parts = splitIntoParts(encodeMessage(fields))
-    for (const peer of this.#remotes.values()) this.#post(peer, parts, 'control')
-    this.#check()
+    for (const peer of this.#remotePeers.values()) this.#enqueueForPeer(peer, parts, 'control')
+    this.#runMaintenance()
   }
 
   /**
    * Queues a message from a local server. Peers accept messages only from servers that they know, so a closed server is
    * announced again until the next flush.
    */
-  #postFrom(
+  #enqueueFromServer(
     { uid, group }: Pick<LocalServer, 'uid' | 'group'>,
     peer: RemotePeer,
     parts: readonly Uint8Array[],
     importance?: MessageImportance,
   ): void {
-    if (!this.#local.has(uid) && !peer.reannouncedUids.has(uid)) {
+    if (!this.#localServers.has(uid) && !peer.reannouncedUids.has(uid)) {
       peer.reannouncedUids.add(uid)
-      this.#post(peer, splitIntoParts(encodeMessage([HubMessageKind.opened, uid, group])), 'control')
+      this.#enqueueForPeer(peer, splitIntoParts(encodeMessage([HubMessageKind.opened, uid, group])), 'control')
     }
-    this.#post(peer, parts, importance)
+    this.#enqueueForPeer(peer, parts, importance)
   }
 
-  #post(peer: RemotePeer, parts: readonly Uint8Array[], importance?: MessageImportance): void {
+  #enqueueForPeer(peer: RemotePeer, parts: readonly Uint8Array[], importance?: MessageImportance): void {
     if (!peer.add(parts, importance)) {
       this.#port.reporter.report({
         code: 'ERR_OVERLOAD',
         subject: peer.name,
         cause: `Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`,
         remedy: 'send less, or look for a stall on that peer',
-        reportLostMessages: 'packets',
+        lossKind: 'packets',
       })
       peer.close()
-      this.#startIfClosed(peer)
+      this.#ensureStreamStarted(peer)
     }
     this.#scheduleFlush(peer)
   }
 
   #scheduleFlush(peer: RemotePeer): void {
-    if (this.#unflushed.size === 0) queueMicrotask(() => this.#flush())
-    this.#unflushed.add(peer)
+    if (this.#unflushedPeers.size === 0) queueMicrotask(() => this.#flush())
+    this.#unflushedPeers.add(peer)
   }
 
   #flush(): void {
-    const unflushed = [...this.#unflushed]
+    const unflushed = [...this.#unflushedPeers]
     for (const peer of unflushed) {
       for (const uid of peer.reannouncedUids)
-        this.#post(peer, splitIntoParts(encodeMessage([HubMessageKind.closed, uid])), 'control')
+        this.#enqueueForPeer(peer, splitIntoParts(encodeMessage([HubMessageKind.closed, uid])), 'control')
       peer.reannouncedUids.clear()
     }
-    this.#unflushed.clear()
+    this.#unflushedPeers.clear()
     for (const peer of unflushed) peer.flush()
-    this.#scheduleCheck()
+    this.#scheduleMaintenance()
   }
 
-  #scheduleCheck(): void {
-    this.#cancelCheck ??= this.#port.clock.after(checkIntervalMs, () => {
-      this.#cancelCheck = undefined
-      this.#check()
+  #scheduleMaintenance(): void {
+    this.#cancelMaintenance ??= this.#port.clock.after(maintenanceIntervalMs, () => {
+      this.#cancelMaintenance = undefined
+      this.#runMaintenance()
     })
   }
 
@@ -566,26 +573,26 @@ export class AdapterHub implements PeerObserver {
    * Periodically advertises the servers, resends lost messages, and drops the messages kept for peers that haven't
    * returned.
    */
-  #check(): void {
+  #runMaintenance(): void {
     if (!this.#port.isRunning) return
-    const needsAdvert = !this.#isAdvertised && this.#local.size > 0
-    if (needsAdvert) this.#port.publishStart()
-    if (needsAdvert) this.#isAdvertised = this.#port.advertise(advertName, Uint8Array.of(version))
+    const needsAdvert = !this.#isAdvertised && this.#localServers.size > 0
+    if (needsAdvert) this.#port.publishStartTime()
+    if (needsAdvert) this.#isAdvertised = this.#port.advertise(advertisementName, Uint8Array.of(version))
     let needsRecheck = needsAdvert && !this.#isAdvertised
-    for (const peer of this.#remotes.values()) {
+    for (const peer of this.#remotePeers.values()) {
       if (!peer.isAlive && this.#port.clock.now() - peer.failedAt > failedPeerRetentionMs) {
         peer.close()
         if (this.#port.state.view.peer(peer.name) === undefined) this.#removeRemote(peer)
       }
       if (peer.resendIfOverdue()) needsRecheck = true
     }
-    if (needsRecheck) this.#scheduleCheck()
+    if (needsRecheck) this.#scheduleMaintenance()
   }
 }
 
-function newGroup(name: string): ServerGroup {
+function createServerGroup(name: string): ServerGroup {
   const [cluster = ''] = name.split('\0', 1)
   return { cluster, local: new Set(), remote: new Map() }
 }
 
-const emptyGroup = newGroup('')
+const emptyGroup = createServerGroup('')

@@ -11,7 +11,7 @@ export class MessageAssembler {
   readonly #maxBytes: number
   readonly #deliver: (message: Buffer) => void
   /** The sequence number of the last part that arrived in order, or 0 before a stream has started. */
-  #received = 0
+  #lastReceivedSequence = 0
   /** The parts received so far for an incomplete message. */
   #parts: Buffer[] = []
   #bytes = 0
@@ -22,7 +22,7 @@ export class MessageAssembler {
   }
 
   get received(): number {
-    return this.#received
+    return this.#lastReceivedSequence
   }
 
   /** Adds the parts in a frame. Returns false if the frame is malformed or a message is too large. */
@@ -30,16 +30,18 @@ export class MessageAssembler {
     let number = first
     let isTooLarge = false
     const isWellFormed = readParts(frame, (bytes, isLast, isStart) => {
-      const isNext = isStart ? number > this.#received : this.#received > 0 && number === this.#received + 1
-      if (isNext && !this.#add(number, bytes, isLast, isStart)) isTooLarge = true
+      const isNext = isStart
+        ? number > this.#lastReceivedSequence
+        : this.#lastReceivedSequence > 0 && number === this.#lastReceivedSequence + 1
+      if (isNext && !this.#addPart(number, bytes, isLast, isStart)) isTooLarge = true
       number++
     })
     return isWellFormed && !isTooLarge
   }
 
-  #add(number: number, bytes: Buffer, isLast: boolean, isStart: boolean): boolean {
+  #addPart(number: number, bytes: Buffer, isLast: boolean, isStart: boolean): boolean {
     if (isStart) this.#clear()
-    this.#received = number
+    this.#lastReceivedSequence = number
     this.#bytes += isLast ? bytes.length : Math.max(bytes.length, minCountedPartBytes)
     const fits = this.#bytes <= this.#maxBytes
     // Skip the rest of a message that is too large.

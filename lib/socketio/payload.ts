@@ -51,10 +51,10 @@ class ArgumentNormalizer {
    * surrogate or the key `__proto__`. The normalized result is then incomplete.
    */
   needsJSON = false
-  readonly #isJSON: boolean
+  readonly #usesDefaultParser: boolean
 
   constructor(isJSON: boolean) {
-    this.#isJSON = isJSON
+    this.#usesDefaultParser = isJSON
   }
 
   array(array: readonly unknown[], depth: number): readonly unknown[] {
@@ -75,10 +75,10 @@ class ArgumentNormalizer {
   #normalize(value: unknown, key: string | number | undefined, depth: number): unknown {
     switch (typeof value) {
       case 'string':
-        this.needsJSON ||= this.#isJSON && !value.isWellFormed()
+        this.needsJSON ||= this.#usesDefaultParser && !value.isWellFormed()
         return value
       case 'bigint':
-        return this.#isJSON ? JSON.parse(JSON.stringify(value)) : value
+        return this.#usesDefaultParser ? JSON.parse(JSON.stringify(value)) : value
       case 'symbol':
         return undefined
       case 'function':
@@ -104,13 +104,15 @@ class ArgumentNormalizer {
     if (isBoxedPrimitive(value)) return this.#normalize(value.valueOf(), undefined, depth)
     const fields = { ...value }
     const isBuiltIn = [Map, Set, Error, RegExp, Date].some((type) => value instanceof type)
-    return !this.#isJSON && isBuiltIn && Object.keys(fields).length === 0 ? value : this.#normalizeFields(fields, depth)
+    return !this.#usesDefaultParser && isBuiltIn && Object.keys(fields).length === 0
+      ? value
+      : this.#normalizeFields(fields, depth)
   }
 
   #normalizeFields(object: object, depth: number): object {
     let result = object as Record<string, unknown>
     for (const key of Object.keys(object)) {
-      this.needsJSON ||= this.#isJSON && (key === '__proto__' || !key.isWellFormed())
+      this.needsJSON ||= this.#usesDefaultParser && (key === '__proto__' || !key.isWellFormed())
       const item = (object as Record<string, unknown>)[key]
       const normalized = this.#normalize(item, key, depth + 1)
       this.needsJSON ||= key === 'toJSON' && normalized !== undefined

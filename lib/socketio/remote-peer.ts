@@ -56,7 +56,7 @@ export class RemotePeer {
   readonly #outbox: SendBuffer
   #assembler: MessageAssembler
   /** Whether outgoing messages are being accepted and buffered. */
-  #isOpen = false
+  #isStreamOpen = false
   /** Whether the peer has acknowledged any parts since the current stream to it started. */
   #isStreamAcked = false
   /** Whether any received parts haven't been acknowledged yet. */
@@ -94,12 +94,12 @@ export class RemotePeer {
    * {@link RemotePeer.start}.
    */
   get isOpen(): boolean {
-    return this.#isOpen
+    return this.#isStreamOpen
   }
 
   /** Whether a volatile message can be sent immediately. */
   get isReady(): boolean {
-    return this.isAlive && this.#isOpen && !this.#isCongested
+    return this.isAlive && this.#isStreamOpen && !this.#isCongested
   }
 
   /** Whether any packets are unacknowledged. */
@@ -124,7 +124,7 @@ export class RemotePeer {
   start(message: Uint8Array): void {
     this.close()
     this.#outbox.addShared(splitIntoParts(message, 'start'))
-    this.#isOpen = true
+    this.#isStreamOpen = true
     this.#isStreamAcked = false
   }
 
@@ -133,12 +133,12 @@ export class RemotePeer {
     this.#outbox.takeAll()
     this.reannouncedUids.clear()
     this.#isCongested = false
-    this.#isOpen = false
+    this.#isStreamOpen = false
   }
 
   /** Buffers a message for the next {@link RemotePeer.flush}. Returns false if too much data is unacknowledged. */
   add(parts: readonly Uint8Array[], importance: MessageImportance = 'packet'): boolean {
-    if (!this.#isOpen) return true
+    if (!this.#isStreamOpen) return true
     if (!this.#outbox.addShared(parts)) return false
     if (importance === 'packet') this.#lastPacketSequence = this.#outbox.end - 1
     if (importance !== 'control') this.#lastAwaitedSequence = this.#outbox.end - 1
@@ -147,7 +147,7 @@ export class RemotePeer {
 
   /** Sends as many buffered parts as the connection can accept. */
   flush(): void {
-    this.#write(highWaterBytes)
+    this.#writeBufferedParts(highWaterBytes)
   }
 
   /**
@@ -156,7 +156,7 @@ export class RemotePeer {
    */
   flushFinal(): boolean {
     this.#isCongested = false
-    this.#write(finalFlushBacklogBytes)
+    this.#writeBufferedParts(finalFlushBacklogBytes)
     this.sendAck()
     // A stopped peer gives its connections one second to flush, and never learns whether that was enough.
     return !this.hasUnackedPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
@@ -226,17 +226,18 @@ export class RemotePeer {
 
   /** Acknowledges the received parts, unless an outgoing frame already has. */
   sendAck(): void {
-    if (this.#needsAck && this.isAlive) this.#send(0, [])
+    if (this.#needsAck && this.isAlive) this.#sendFrame(0, [])
   }
 
-  #write(maxBacklogBytes: number): void {
+  #writeBufferedParts(maxBacklogBytes: number): void {
     while (this.isAlive && this.#outbox.hasUnsent && !this.#isCongested) {
       const first = this.#outbox.firstUnsent
-      this.#isCongested = this.#send(first, this.#outbox.nextBatch(maxFrameBytes - frameHeaderBytes)) > maxBacklogBytes
+      this.#isCongested =
+        this.#sendFrame(first, this.#outbox.nextBatch(maxFrameBytes - frameHeaderBytes)) > maxBacklogBytes
     }
   }
 
-  #send(first: number, parts: readonly Uint8Array[]): number {
+  #sendFrame(first: number, parts: readonly Uint8Array[]): number {
     this.#needsAck = false
     const { incarnation: sender } = this.#port
     const header = writeHeader({ sender, receiver: this.incarnation, acknowledged: this.#assembler.received, first })

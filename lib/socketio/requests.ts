@@ -8,7 +8,7 @@ import type { AdapterHub, LocalServer } from './hub.js'
 /** How long a request waits for responses by default. This matches Socket.IO's own adapters. */
 export const defaultResponseTimeoutMs = 5_000
 /** How long a request waits for undiscovered servers. The wait is also capped at half of the request's timeout. */
-const searchTimeoutMs = 1_000
+const discoveryTimeoutMs = 1_000
 
 /**
  * Sent in place of a Socket.IO response type if the response can't be encoded. Release 1.1.0 ignores it, and times out.
@@ -77,7 +77,7 @@ export class RequestTracker {
     const id = randomBytes(8).toString('hex')
     const isAlone = this.#hub.isAlone(this.#server)
     if (!isAlone) this.#hub.publish(this.#server, [request.type, { ...request.data, requestId: id }])
-    const uids = isAlone ? [] : this.#hub.others(this.#server)
+    const uids = isAlone ? [] : this.#hub.otherLiveServers(this.#server)
     // Unlike the peer's timers, this one keeps the process alive for the caller.
     const cancelTimeout = setLongTimeout({ after }, request.timeoutMs, () => this.#handleTimeout(id, pending))
     const pending: PendingRequest = {
@@ -91,7 +91,7 @@ export class RequestTracker {
       unackedClients: 0,
     }
     this.#pending.set(id, pending)
-    if (!isAlone) this.#search(id, pending)
+    if (!isAlone) this.#waitForUnknownServers(id, pending)
     if (uids.length === 0) queueMicrotask(() => this.#settleIfComplete(id, pending))
   }
 
@@ -130,7 +130,7 @@ export class RequestTracker {
     }
   }
 
-  #search(id: string, pending: PendingRequest): void {
+  #waitForUnknownServers(id: string, pending: PendingRequest): void {
     const done = (): void => {
       pending.cancelSearch?.()
       this.#settleIfComplete(id, pending)
@@ -139,9 +139,9 @@ export class RequestTracker {
       pending.servers.add(uid)
       pending.missing.add(uid)
     }
-    const cancel = this.#hub.search(this.#server, { found, done })
+    const cancel = this.#hub.searchForServers(this.#server, { found, done })
     if (cancel === undefined) return
-    const cancelTimer = systemClock.after(Math.min(searchTimeoutMs, pending.request.timeoutMs / 2), done)
+    const cancelTimer = systemClock.after(Math.min(discoveryTimeoutMs, pending.request.timeoutMs / 2), done)
     pending.cancelSearch = () => {
       pending.cancelSearch = undefined
       cancel()

@@ -8,7 +8,7 @@ export interface SocketDetails {
 }
 
 /** Omits the fields that can't be sent, with a warning, so that one client doesn't make the whole request fail. */
-export function toSendable(socket: SocketDetails): SocketDetails {
+export function toSendableDetails(socket: SocketDetails): SocketDetails {
   if (getEncodingError(socket) === undefined) return socket
   const { handshake, data } = socket
   return { ...socket, handshake: pickSendableFields('handshake', handshake), data: pickSendableFields('data', data) }

@@ -81,7 +81,7 @@ class KeyvAdapter implements KeyvStore {
       // Check the size first. Deleting the key only after the store has rejected the value could remove a newer value.
       encodeValue(value, maxValueBytes)
     } catch (error) {
-      if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#dropOutdated(key)
+      if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#handleOversizedValue(key)
       throw error
     }
     await this.#store.set(this.#prefix + key, value, toExpiresAt(ttl))
@@ -142,7 +142,7 @@ class KeyvAdapter implements KeyvStore {
    * Warns about an oversized value and deletes its key. Keyv swallows rejections by default, so the cache would
    * otherwise silently keep serving the old value.
    */
-  async #dropOutdated(key: string): Promise<void> {
+  async #handleOversizedValue(key: string): Promise<void> {
     reportToAll({
       code: 'ERR_TOO_LARGE',
       subject: `large value in ${this.#store.name}`,

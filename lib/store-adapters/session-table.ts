@@ -18,15 +18,15 @@ interface KnownSession {
 }
 
 /** Thrown to abort an update without writing. */
-const skipWrite = new Error('the stored session is unchanged')
+const skipWriteError = new Error('the stored session is unchanged')
 
 /** Stores express-session's sessions as JSON strings. */
 export class SessionTable {
   readonly #store: Store<string>
   readonly #lifetimeMs: number
-  readonly #known = new WeakMap<WebSession, KnownSession>()
+  readonly #knownSessions = new WeakMap<WebSession, KnownSession>()
   /** The most recent in-flight save or deletion for each session ID. */
-  readonly #writes = new Map<string, Promise<unknown>>()
+  readonly #pendingWrites = new Map<string, Promise<unknown>>()
 
   constructor(store: Store<string>, lifetimeMs: number) {
     this.#store = store
@@ -39,14 +39,18 @@ export class SessionTable {
     const [text, item] = (await this.#store.getWithItem?.(id)) ?? [await this.#store.get(id)]
     const data = JSON.parse(text ?? 'null') as WebSession | null
     if (data !== null)
-      this.#known.set(data, { id, expiry: toSessionExpiry(data.cookie, item?.expiresAt ?? Number.NaN), item })
+      this.#knownSessions.set(data, { id, expiry: toSessionExpiry(data.cookie, item?.expiresAt ?? Number.NaN), item })
     return data
   }
 
   /** Records that express-session has created `session` from `data`, which {@link SessionTable.get} returned. */
   recordLoaded(id: unknown, data: WebSession, session: WebSession): void {
     const { expiry, item } = this.#getKnown(id, data) ?? {}
-    this.#known.set(session, { id, expiry: toSessionExpiry(session.cookie, expiry?.endsAt ?? Number.NaN), item })
+    this.#knownSessions.set(session, {
+      id,
+      expiry: toSessionExpiry(session.cookie, expiry?.endsAt ?? Number.NaN),
+      item,
+    })
   }
 
   async set(id: string, data: WebSession): Promise<void> {
@@ -55,28 +59,28 @@ export class SessionTable {
     // If a session that this request has loaded or saved is missing from the store, it has ended and must not be
     // recreated.
     if (isFromRequest && this.#getKnown(id, data) !== undefined) {
-      return this.#track(
+      return this.#trackWrite(
         id,
-        this.#replace(id, data, next, { text, canSkip: (stored) => isNegligibleRenewal(stored, next) }),
+        this.#updateExistingSession(id, data, next, { text, canSkip: (stored) => isNegligibleRenewal(stored, next) }),
       )
     }
-    await this.#track(id, this.#store.set(id, text, next.endsAt))
-    if (isFromRequest) this.#known.set(data, { id, expiry: next })
+    await this.#trackWrite(id, this.#store.set(id, text, next.endsAt))
+    if (isFromRequest) this.#knownSessions.set(data, { id, expiry: next })
   }
 
   async touch(id: string, data: WebSession): Promise<void> {
     if (!isKey(id)) return
     const [known, next] = [this.#getKnown(id, data)?.expiry, this.#nextExpiry(data)]
     // The response ends after this call, so don't return early while a save that had no callback is in flight.
-    if (known !== undefined && isNegligibleRenewal(known, next) && !this.#writes.has(id)) return
-    await this.#replace(id, data, next, {
+    if (known !== undefined && isNegligibleRenewal(known, next) && !this.#pendingWrites.has(id)) return
+    await this.#updateExistingSession(id, data, next, {
       canSkip: (stored) =>
         isNegligibleRenewal(stored, next) || (known !== undefined && isStaleRenewal(known, stored, next)),
     })
   }
 
   async destroy(id: string): Promise<void> {
-    if (isKey(id)) await this.#track(id, this.#store.delete(id))
+    if (isKey(id)) await this.#trackWrite(id, this.#store.delete(id))
   }
 
   async ids(): Promise<string[]> {
@@ -89,7 +93,7 @@ export class SessionTable {
    * Replaces a stored session with `text`, or only its cookie if `text` is omitted. If nothing but the cookie would
    * change, `canSkip` decides whether to skip the write.
    */
-  async #replace(
+  async #updateExistingSession(
     id: string,
     data: WebSession,
     next: SessionExpiry,
@@ -108,22 +112,22 @@ export class SessionTable {
     change[seenItem] = text === undefined ? undefined : this.#getKnown(id, data)?.item
     try {
       await this.#store.update(id, change, (endsAt = Number.NaN) => {
-        if ((text ?? renewed) === renewed && canSkip(toSessionExpiry(stored.cookie, endsAt))) throw skipWrite
+        if ((text ?? renewed) === renewed && canSkip(toSessionExpiry(stored.cookie, endsAt))) throw skipWriteError
         return next.endsAt
       })
-      if (this.#getKnown(id, data) !== undefined) this.#known.set(data, { id, expiry: next })
+      if (this.#getKnown(id, data) !== undefined) this.#knownSessions.set(data, { id, expiry: next })
     } catch (error) {
-      if (error !== skipWrite) throw error
+      if (error !== skipWriteError) throw error
     }
   }
 
-  async #track(id: string, write: Promise<unknown>): Promise<void> {
-    this.#writes.set(id, write)
-    await write.finally(() => this.#writes.get(id) === write && this.#writes.delete(id))
+  async #trackWrite(id: string, write: Promise<unknown>): Promise<void> {
+    this.#pendingWrites.set(id, write)
+    await write.finally(() => this.#pendingWrites.get(id) === write && this.#pendingWrites.delete(id))
   }
 
   #getKnown(id: unknown, data: WebSession): KnownSession | undefined {
-    const known = this.#known.get(data)
+    const known = this.#knownSessions.get(data)
     return known?.id === id ? known : undefined
   }
 

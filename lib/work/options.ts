@@ -99,9 +99,9 @@ const scheduleOptions = new OptionReader<ScheduleOptions>([
   ...jobOptions,
 ])
 const outcomeOptions = new OptionReader<OutcomeOptions>(['timeout', 'signal'])
-const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from', 'details', 'order', 'bounded'])
-const deadOptions = new OptionReader<DeadOptions>(['limit', 'large', 'order'])
-const finishedOptions = new OptionReader<FinishedOptions>(['limit', 'from'])
+const jobListOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from', 'details', 'order', 'bounded'])
+const deadLetterOptions = new OptionReader<DeadOptions>(['limit', 'large', 'order'])
+const finishedListOptions = new OptionReader<FinishedOptions>(['limit', 'from'])
 const discardOptions = new OptionReader<DiscardOptions>(['before', 'dryRun'])
 const callOptions = new OptionReader<CallOptions>([
   'select',
@@ -129,8 +129,8 @@ export interface DispatcherSettings extends ServerLimits {
   readonly maxPending: number
 }
 
-export function dispatcherSettings(given: DispatcherOptions): DispatcherSettings {
-  const options = dispatcherOptions.read(given)
+export function parseDispatcherOptions(userOptions: DispatcherOptions): DispatcherSettings {
+  const options = dispatcherOptions.read(userOptions)
   const { queue } = options
   if (queue !== undefined && !(queue instanceof Queue))
     throw invalidArgument('queue', queue, 'the result of openQueue()')
@@ -142,8 +142,8 @@ export function dispatcherSettings(given: DispatcherOptions): DispatcherSettings
   }
 }
 
-export function serviceSettings(given: ServeOptions): ServiceSettings {
-  const options = serveOptions.read(given)
+export function parseServeOptions(userOptions: ServeOptions): ServiceSettings {
+  const options = serveOptions.read(userOptions)
   const { version, onCallerLost = 'cancel', durable = false, input } = options
   if (version !== undefined && typeof version !== 'string') throw invalidArgument('version', version, 'a string')
   if (onCallerLost !== 'cancel' && onCallerLost !== 'finish') {
@@ -164,13 +164,13 @@ export function serviceSettings(given: ServeOptions): ServiceSettings {
 }
 
 /** Returns the `grace` option if the caller passed it explicitly, and undefined otherwise. */
-export function readExplicitGrace(given: WithdrawOptions = {}): number | undefined {
-  const grace = withdrawOptions.read(given).grace ?? undefined
+export function readExplicitGrace(userOptions: WithdrawOptions = {}): number | undefined {
+  const grace = withdrawOptions.read(userOptions).grace ?? undefined
   return grace === undefined ? undefined : checkDurationLeniently('grace', grace)
 }
 
-export function waitSettings(given: WaitOptions) {
-  const { count = 1, timeout = defaultCallTimeoutMs, signal } = waitOptions.read(given)
+export function parseWaitOptions(userOptions: WaitOptions) {
+  const { count = 1, timeout = defaultCallTimeoutMs, signal } = waitOptions.read(userOptions)
   checkSignal(signal)
   const timeoutMs = checkDurationLeniently('timeout', timeout) || Infinity
   return { count: checkInteger('count', count, 1, maxSlots), timeoutMs, signal }
@@ -207,7 +207,7 @@ const defaultCallSettings: CallSettings = {
   detached: false,
 }
 
-export function callSettings(options: CallOptions | undefined): CallSettings {
+export function parseCallSettings(options: CallOptions | undefined): CallSettings {
   if (options === undefined) return defaultCallSettings
   const {
     select,
@@ -230,7 +230,7 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
   return {
     select: select === undefined ? undefined : checkSelect(select),
     target,
-    tags: tags === undefined ? undefined : tagFilter(tags),
+    tags: tags === undefined ? undefined : parseTagFilter(tags),
     timeoutMs: timeout === undefined ? undefined : checkDurationLeniently('timeout', timeout) || Infinity,
     signal,
     idempotent: checkFlag('idempotent', idempotent),
@@ -242,13 +242,13 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
   }
 }
 
-export function gatherSettings(given: GatherOptions): CallSettings & { need: number; allowEmpty: boolean } {
-  const { ttl = defaultCallTimeoutMs, need, allowEmpty = false, ...rest } = gatherOptions.read(given)
+export function parseGatherOptions(userOptions: GatherOptions): CallSettings & { need: number; allowEmpty: boolean } {
+  const { ttl = defaultCallTimeoutMs, need, allowEmpty = false, ...rest } = gatherOptions.read(userOptions)
   if (rest.select !== undefined && rest.select !== 'all' && typeof rest.select !== 'function') {
     warnIgnoredOption('select', 'in gather() unless it is a function', 'use request() to call one worker')
   }
   return {
-    ...callSettings(rest),
+    ...parseCallSettings(rest),
     timeoutMs: checkDurationLeniently('ttl', ttl) || Infinity,
     need: need === undefined ? Infinity : checkInteger('need', need, 1, Number.MAX_SAFE_INTEGER),
     allowEmpty: checkFlag('allowEmpty', allowEmpty),
@@ -259,8 +259,8 @@ export function gatherSettings(given: GatherOptions): CallSettings & { need: num
  * @param maxPriority the highest priority that the engine supports, or 0 if it doesn't support priorities
  * @param wall the current Unix time, in milliseconds
  */
-export function enqueueSettings(given: EnqueueOptions, maxPriority: number, wall: number) {
-  const options = enqueueOptions.read(given)
+export function parseEnqueueSettings(userOptions: EnqueueOptions, maxPriority: number, wall: number) {
+  const options = enqueueOptions.read(userOptions)
   const { key, delay = 0, priority = 0, expiresAt = Infinity } = options
   if (priority !== 0 && maxPriority === 0) {
     throw invalidArgument(
@@ -286,7 +286,7 @@ export function enqueueSettings(given: EnqueueOptions, maxPriority: number, wall
     dedupe,
     replaces,
     delayMs: Math.min(Math.round(checkDurationLeniently('delay', delay)), yearMs),
-    job: jobSettings(options),
+    job: parseJobSettings(options),
     priority: checkInteger('priority', priority, 0, maxPriority),
     expiresAt: checkTimestampLeniently('expiresAt', expiresAt, wall, 'ERR_OPTION'),
     after,
@@ -294,7 +294,7 @@ export function enqueueSettings(given: EnqueueOptions, maxPriority: number, wall
   }
 }
 
-function jobSettings(options: EnqueueOptions): JobSettings {
+function parseJobSettings(options: EnqueueOptions): JobSettings {
   const { attempts = 5, backoff = 1_000, timeout } = options
   if (attempts === 1 && options.backoff !== undefined) warnIgnoredOption('backoff', 'if a job has only one attempt')
   const timeoutMs = checkDurationLeniently('timeout', timeout ?? Infinity) || Infinity
@@ -305,8 +305,8 @@ function jobSettings(options: EnqueueOptions): JobSettings {
   }
 }
 
-export function scheduleSettings(given: ScheduleOptions, maxPriority: number) {
-  const options = scheduleOptions.read(given)
+export function parseScheduleOptions(userOptions: ScheduleOptions, maxPriority: number) {
+  const options = scheduleOptions.read(userOptions)
   const { id, timeZone, missed = 'last', overlap = 'allow', expiresAfter = Infinity, ...rest } = options
   if (id !== undefined) encodeName('id', id, 'ERR_OPTION')
   if (id?.startsWith('\0') === true) throw invalidArgument('id', id, 'a string that does not start with NUL')
@@ -314,7 +314,7 @@ export function scheduleSettings(given: ScheduleOptions, maxPriority: number) {
   checkChoice('overlap', overlap, overlapChoices)
   const expiresAfterMs =
     expiresAfter === Infinity ? undefined : Math.ceil(checkNumber('expiresAfter', expiresAfter, 1_000, yearMs))
-  const { job, priority } = enqueueSettings(rest, maxPriority, 0)
+  const { job, priority } = parseEnqueueSettings(rest, maxPriority, 0)
   return { id, timeZone, missed, overlap, expiresAfterMs, job, priority }
 }
 
@@ -322,9 +322,10 @@ export function scheduleSettings(given: ScheduleOptions, maxPriority: number) {
 const maxPredecessors = 1_000
 
 function checkPredecessors(after: unknown): readonly string[] {
-  const given = checkStringArray('after', after)
-  if (given.length > maxPredecessors) throw invalidArgument('after', given.length, `at most ${maxPredecessors} tokens`)
-  return given.map(checkToken)
+  const tokens = checkStringArray('after', after)
+  if (tokens.length > maxPredecessors)
+    throw invalidArgument('after', tokens.length, `at most ${maxPredecessors} tokens`)
+  return tokens.map(checkToken)
 }
 
 export function checkRate(perSecond: unknown): number {
@@ -336,7 +337,7 @@ export function checkRate(perSecond: unknown): number {
  * Validates a change to a job name's pause state or rate limit, as received over HTTP. JSON has no `Infinity`, so
  * `null` means no limit.
  */
-export function jobControlSettings(change: { readonly isPaused?: unknown; readonly perSecond?: unknown }) {
+export function parseJobControlOptions(change: { readonly isPaused?: unknown; readonly perSecond?: unknown }) {
   const { isPaused, perSecond } = jobControlOptions.read(change)
   return {
     isPaused: isPaused === undefined ? undefined : checkFlag('isPaused', isPaused),
@@ -344,26 +345,26 @@ export function jobControlSettings(change: { readonly isPaused?: unknown; readon
   }
 }
 
-export function outcomeSettings(given: OutcomeOptions) {
-  const { timeout = Infinity, signal } = outcomeOptions.read(given)
+export function parseOutcomeOptions(userOptions: OutcomeOptions) {
+  const { timeout = Infinity, signal } = outcomeOptions.read(userOptions)
   checkSignal(signal)
   return { timeoutMs: checkDurationLeniently('timeout', timeout) || Infinity, signal }
 }
 
-export function jobsSettings(given: JobsOptions) {
-  const { state = 'waiting', limit, from, details = false, order, bounded = false } = jobsOptions.read(given)
+export function parseJobListOptions(userOptions: JobsOptions) {
+  const { state = 'waiting', limit, from, details = false, order, bounded = false } = jobListOptions.read(userOptions)
   checkChoice('state', state, ['waiting', 'delayed', 'running', 'dead'])
   const listOptions = { isNewestFirst: isNewestFirst(order), isBounded: checkFlag('bounded', bounded) }
   if (listOptions.isNewestFirst && state !== 'dead')
     throw invalidArgument('order', order, 'oldest, unless the state is dead')
-  return { state, ...pageSettings(state, { limit, from }), details: checkFlag('details', details), listOptions }
+  return { state, ...parsePageOptions(state, { limit, from }), details: checkFlag('details', details), listOptions }
 }
 
-export function finishedSettings(given: FinishedOptions) {
-  return pageSettings('finished', finishedOptions.read(given))
+export function parseFinishedListOptions(userOptions: FinishedOptions) {
+  return parsePageOptions('finished', finishedListOptions.read(userOptions))
 }
 
-function pageSettings(state: string, { limit = 100, from }: FinishedOptions) {
+function parsePageOptions(state: string, { limit = 100, from }: FinishedOptions) {
   const next = state === 'running' ? /^[\w-]{24}$/ : /^\d{1,16}(-\d{1,16})?$/
   const isPage = from === undefined || (typeof from === 'string' && next.test(from))
   if (!isPage) throw invalidArgument('from', from, `the next cursor from a previous page of ${state} jobs`)
@@ -374,8 +375,8 @@ function isNewestFirst(order: unknown = 'oldest'): boolean {
   return checkChoice('order', order, ['oldest', 'newest']) === 'newest'
 }
 
-export function deadSettings(given: DeadOptions) {
-  const { limit = 100, large = true, order } = deadOptions.read(given)
+export function parseDeadLetterOptions(userOptions: DeadOptions) {
+  const { limit = 100, large = true, order } = deadLetterOptions.read(userOptions)
   return {
     limit: checkInteger('limit', limit, 1, 10_000),
     large: checkFlag('large', large),
@@ -387,13 +388,13 @@ export function deadSettings(given: DeadOptions) {
  * Validates the options for `discardAll`. To avoid discarding everything by accident, it rejects a `Date` passed in
  * place of the options, and an explicitly undefined `before`.
  */
-export function discardSettings(given: DiscardOptions, wall: number) {
-  if (Object.prototype.toString.call(given) !== '[object Object]') {
-    throw invalidArgument('options', given, 'an object such as { before: time }')
+export function parseDiscardOptions(userOptions: DiscardOptions, wall: number) {
+  if (Object.prototype.toString.call(userOptions) !== '[object Object]') {
+    throw invalidArgument('options', userOptions, 'an object such as { before: time }')
   }
-  const { before, dryRun = false } = discardOptions.read(given)
+  const { before, dryRun = false } = discardOptions.read(userOptions)
   return {
-    before: 'before' in given ? parseTimestamp('before', before, wall) : undefined,
+    before: 'before' in userOptions ? parseTimestamp('before', before, wall) : undefined,
     isDryRun: checkFlag('dryRun', dryRun),
   }
 }
@@ -429,7 +430,7 @@ function checkSelect(select: unknown): Select {
   throw invalidArgument('select', select, `${policies.join(', ')}, { key: string } or a function`)
 }
 
-function tagFilter(tags: unknown): TagFilter {
+function parseTagFilter(tags: unknown): TagFilter {
   if (Array.isArray(tags)) return { any: checkStringArray('tags', tags), all: [] }
   if (typeof tags !== 'object' || tags === null)
     throw invalidArgument('tags', tags, 'an array of strings or { any, all }')

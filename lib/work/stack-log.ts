@@ -34,20 +34,20 @@ export function logStack(port: PeerPort, kind: 'call' | 'push' | 'job', name: st
 
 class StackLogLimiter {
   /** The stack traces that have been logged in this period, by handler. */
-  readonly #written = new Map<string, readonly string[]>()
+  readonly #loggedStacks = new Map<string, readonly string[]>()
   #remainingLines = 0
   #endsAt = -Infinity
 
   /** Returns whether an error may be logged, and if so, counts it toward the limits. */
   tryAcquire(handler: string, origin: string, now: number): boolean {
     if (now >= this.#endsAt) {
-      this.#written.clear()
+      this.#loggedStacks.clear()
       this.#remainingLines = maxLines
       this.#endsAt = now + periodMs
     }
-    const origins = this.#written.get(handler) ?? []
+    const origins = this.#loggedStacks.get(handler) ?? []
     if (this.#remainingLines === 0 || origins.length === maxLinesPerName || origins.includes(origin)) return false
-    this.#written.set(handler, [...origins, origin])
+    this.#loggedStacks.set(handler, [...origins, origin])
     this.#remainingLines--
     return true
   }

@@ -20,7 +20,7 @@ export interface ServiceStats {
 
 /** The duration histogram covers 50 µs to one hour, with four buckets per doubling. */
 const bucketCount = 105
-const shortestMs = 0.05
+const firstBucketMs = 0.05
 const bucketsPerDoubling = 4
 
 /** Collects statistics on one service's calls between two advertisements. */
@@ -34,10 +34,10 @@ export class StatsWindow {
     return this.#calls + this.#refused === 0
   }
 
-  finished(tookMs: number, hasFailed: boolean): void {
+  recordFinished(tookMs: number, hasFailed: boolean): void {
     this.#calls++
     if (hasFailed) this.#errors++
-    const bucket = tookMs <= shortestMs ? 0 : Math.ceil(Math.log2(tookMs / shortestMs) * bucketsPerDoubling)
+    const bucket = tookMs <= firstBucketMs ? 0 : Math.ceil(Math.log2(tookMs / firstBucketMs) * bucketsPerDoubling)
     ;(this.#durations[Math.min(bucket, bucketCount - 1)] as number)++
   }
 
@@ -67,7 +67,7 @@ export class StatsWindow {
     let left = Math.ceil(this.#calls * fraction)
     if (left === 0) return undefined
     const bucket = this.#durations.findIndex((count) => (left -= count) <= 0)
-    return Number((shortestMs * 2 ** (bucket / bucketsPerDoubling)).toPrecision(3))
+    return Number((firstBucketMs * 2 ** (bucket / bucketsPerDoubling)).toPrecision(3))
   }
 }
 
@@ -78,12 +78,12 @@ export type AdvertisedStats = readonly (readonly [name: string, ...numbers: (num
  * Limits on an advertisement: the number of services (`maxAdvertised`) and the total length of their names
  * (`maxNamesLength`).
  */
-const maxAdvertised = 32
+const maxAdvertisedServices = 32
 const maxNamesLength = 8_192
 
 export function statsToAdvert(stats: ReadonlyMap<string, ServiceStats>): AdvertisedStats {
   let length = 0
-  return [...stats].slice(0, maxAdvertised).flatMap(([name, each]) => {
+  return [...stats].slice(0, maxAdvertisedServices).flatMap(([name, each]) => {
     length += name.length
     if (length > maxNamesLength) return []
     const { running, waiting, calls, errors, refused, p50, p99 } = each
@@ -94,7 +94,7 @@ export function statsToAdvert(stats: ReadonlyMap<string, ServiceStats>): Adverti
 /** Parses the service statistics that another peer advertised, ignoring malformed entries. */
 export function statsFromAdvert(advertised: unknown): ReadonlyMap<string, ServiceStats> {
   const stats = new Map<string, ServiceStats>()
-  for (const each of Array.isArray(advertised) ? advertised.slice(0, maxAdvertised) : []) {
+  for (const each of Array.isArray(advertised) ? advertised.slice(0, maxAdvertisedServices) : []) {
     if (!Array.isArray(each) || typeof each[0] !== 'string') continue
     const [running = 0, waiting = 0, calls = 0, errors = 0, refused = 0, p50, p99] = each
       .slice(1)
@@ -110,7 +110,7 @@ function toNonNegativeNumber(value: unknown): number | undefined {
 
 /** The maximum number of services with their own counters. All others are counted under {@link otherService}. */
 const maxServices = 64
-export const otherService = '_other'
+export const otherServicesLabel = '_other'
 
 /** The upper bounds of the duration histogram's buckets, in seconds. */
 const durationBucketsSeconds = [
@@ -144,7 +144,7 @@ export class OutcomeCounts {
   #getOrCreate(service: string): ServiceOutcomes {
     const known = this.services.get(service)
     if (known !== undefined) return known
-    const name = this.services.size < maxServices ? service : otherService
+    const name = this.services.size < maxServices ? service : otherServicesLabel
     const outcomes = this.services.get(name) ?? {
       ok: 0,
       failed: new Map(),

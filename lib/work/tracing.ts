@@ -9,14 +9,14 @@ import {
 } from '../diagnostics.js'
 import { TelepathineError } from '../common/errors.js'
 import { isSystemName } from '../peer/names.js'
-import { isTraced, startCallSpan, startHandlerSpan, type CallSpan } from '../opentelemetry.js'
+import { isTracingEnabled, startCallSpan, startHandlerSpan, type CallSpan } from '../opentelemetry.js'
 import { CallFlag, maxTraceBytes } from './wire/call-message.js'
 import { RejectionReason } from './wire/frame.js'
 
 const { 'telepathine:call': calls, 'telepathine:serve': serveChannel } = traces
 const { 'telepathine:call:attempt': attempts, 'telepathine:serve:refused': rejections } = channels
 
-export function callKind(flags: number): CallKind {
+export function getCallKind(flags: number): CallKind {
   if ((flags & CallFlag.push) !== 0) return 'push'
   return (flags & CallFlag.stream) !== 0 ? 'stream' : 'request'
 }
@@ -64,13 +64,13 @@ function endSpan(span: CallSpan | undefined, error: unknown): void {
 }
 
 /** The parts of a trace that the client uses. */
-export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'attempted' | 'settled'>
+export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'recordAttempt' | 'recordOutcome'>
 
 /**
  * Whether tracing may be enabled for calls or handlers. Check this first to avoid building a trace name unnecessarily.
  */
 export function mayTrace(): boolean {
-  return calls.hasSubscribers || serveChannel.hasSubscribers || isTraced()
+  return calls.hasSubscribers || serveChannel.hasSubscribers || isTracingEnabled()
 }
 
 /** Traces a call on the caller's side, as an OpenTelemetry span, on the diagnostics channel, or both. */
@@ -80,7 +80,7 @@ export class CallTrace {
 
   /** Starts tracing a call. Returns undefined if there is neither a tracer nor a subscriber. */
   static of(self: string, service: string, kind: CallKind): CallTrace | undefined {
-    if ((!calls.hasSubscribers && !isTraced()) || isSystemName(service)) return undefined
+    if ((!calls.hasSubscribers && !isTracingEnabled()) || isSystemName(service)) return undefined
     const message: CallMessage = {
       self,
       service,
@@ -110,7 +110,7 @@ export class CallTrace {
     try {
       return calls.start.runStores(this.#message, action)
     } catch (error) {
-      this.settled({ error }, () => undefined)
+      this.recordOutcome({ error }, () => undefined)
       throw error
     } finally {
       calls.end.publish(this.#message)
@@ -125,10 +125,10 @@ export class CallTrace {
     try {
       const result = await this.run(action)
       if (this.#message.kind === 'enqueue') this.#span?.setJobToken(String(result))
-      this.settled({ result }, () => undefined)
+      this.recordOutcome({ result }, () => undefined)
       return result
     } catch (error) {
-      this.settled({ error }, () => undefined)
+      this.recordOutcome({ error }, () => undefined)
       throw error
     }
   }
@@ -141,19 +141,19 @@ export class CallTrace {
     return {
       bytes: this.bytes,
       run: (action) => action(),
-      attempted: (worker) => this.attempted(worker),
-      settled: (_, notify) => notify(),
+      recordAttempt: (worker) => this.recordAttempt(worker),
+      recordOutcome: (_, notify) => notify(),
     }
   }
 
-  attempted(worker: string): void {
+  recordAttempt(worker: string): void {
     this.#message.worker = worker
     this.#message.attempts++
     this.#span?.recordAttempt(worker, this.#message.attempts)
   }
 
   /** Records the call's outcome. `notify` passes the outcome to the caller. */
-  settled(outcome: Pick<CallMessage, 'result' | 'error'>, notify: () => void): void {
+  recordOutcome(outcome: Pick<CallMessage, 'result' | 'error'>, notify: () => void): void {
     endSpan(this.#span, outcome.error)
     publishOutcome(calls, Object.assign(this.#message, outcome), notify)
   }
@@ -179,7 +179,7 @@ export class ServeTrace {
     attempt: number,
     bytes: Uint8Array | undefined,
   ): ServeTrace | undefined {
-    if ((!serveChannel.hasSubscribers && !isTraced()) || isSystemName(service)) return undefined
+    if ((!serveChannel.hasSubscribers && !isTracingEnabled()) || isSystemName(service)) return undefined
     const trace = bytes === undefined ? undefined : decodeTrace(bytes)
     const message: ServeMessage = { self, service, from, kind, attempt, trace }
     const span = startHandlerSpan(message)
@@ -192,7 +192,7 @@ export class ServeTrace {
   }
 
   /** Records the token of the job that the handler is running. */
-  identified(token: string): void {
+  setJobToken(token: string): void {
     this.#span?.setJobToken(token)
   }
 
@@ -218,7 +218,7 @@ export class ServeTrace {
   }
 
   /** Records that the handler has finished. `error` is undefined on success. */
-  ended(error: unknown): void {
+  recordEnd(error: unknown): void {
     endSpan(this.#span, error)
     if (error !== undefined) this.#message.error = error
     publishOutcome(serveChannel, this.#message, () => undefined)
@@ -252,15 +252,15 @@ const traceFixedBytes = 25
  */
 export const maxTraceStateBytes = maxTraceBytes - traceFixedBytes
 
-const parentFormat = /^00-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})$/
+const traceparentFormat = /^00-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})$/
 /** Printable ASCII, as in HTTP headers. */
-const stateFormat = /^[\x20-\x7e]*$/
+const tracestateFormat = /^[\x20-\x7e]*$/
 
 /** Encodes a trace context. Returns undefined if its `traceparent` is invalid. */
 export function encodeTrace({ traceparent, tracestate }: TraceContext): Buffer | undefined {
-  const [, traceId, spanId, flags] = parentFormat.exec(traceparent) ?? []
+  const [, traceId, spanId, flags] = traceparentFormat.exec(traceparent) ?? []
   if (traceId === undefined || spanId === undefined || flags === undefined) return undefined
-  const isSent = tracestate.length <= maxTraceStateBytes && stateFormat.test(tracestate)
+  const isSent = tracestate.length <= maxTraceStateBytes && tracestateFormat.test(tracestate)
   const state = isSent ? tracestate : ''
   const bytes = Buffer.allocUnsafe(traceFixedBytes + state.length)
   bytes.write(traceId + spanId + flags, 'hex')
@@ -276,5 +276,7 @@ export function decodeTrace(bytes: Uint8Array): TraceContext | undefined {
   const spanId = buffer.toString('hex', 16, 24)
   const traceparent = `00-${traceId}-${spanId}-${buffer.toString('hex', 24, 25)}`
   const tracestate = buffer.toString('latin1', traceFixedBytes)
-  return parentFormat.test(traceparent) && stateFormat.test(tracestate) ? { traceparent, tracestate } : undefined
+  return traceparentFormat.test(traceparent) && tracestateFormat.test(tracestate)
+    ? { traceparent, tracestate }
+    : undefined
 }

@@ -5,7 +5,7 @@ import type { LocalService } from './server/incoming.js'
 import type { MessageRouter } from './wire/message-router.js'
 
 /** Withdraws one service. It rejects new work, and gives the service's calls and jobs a grace period to finish. */
-export class Withdrawal implements PendingShutdown {
+export class ServiceWithdrawal implements PendingShutdown {
   readonly ended: Promise<void>
   readonly #router: MessageRouter
   readonly #service: LocalService

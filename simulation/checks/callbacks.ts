@@ -26,7 +26,7 @@ export class CallbacksCheck implements Check {
     const reading = observer.read(peer, key)
     const value = notice.kind === 'set' ? notice.value : undefined
     if (bytesEqual(value, reading?.value)) return
-    if (this.#isReplaced(observer, notice, reading)) return
+    if (this.#wasOverwritten(observer, notice, reading)) return
     const found = reading === undefined ? 'nothing' : `version ${reading.version}, another value`
     const expected = `to read what "${notice.kind}" of ${key} said`
     this.#context.report('callbacks agree with what can be read', [observer.name, peer], expected, found)
@@ -36,7 +36,7 @@ export class CallbacksCheck implements Check {
    * Whether the value that was read comes from a later write by the owner, in the same incarnation or a later one. This
    * happens because full peers apply a whole batch before they deliver its notices one by one.
    */
-  #isReplaced(o: ObservedPeer, notice: KeyNotice, reading: ReturnType<ObservedPeer['read']>): boolean {
+  #wasOverwritten(o: ObservedPeer, notice: KeyNotice, reading: ReturnType<ObservedPeer['read']>): boolean {
     const { truth } = this.#context
     const { peer, key } = notice
     const hash = reading && fingerprint(reading.value)

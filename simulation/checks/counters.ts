@@ -25,7 +25,7 @@ export class CountersCheck implements Check {
   }
 
   /** Records that a peer added `amount` to its share. */
-  added(writer: ObservedPeer, share: string, amount: number): void {
+  recordAddition(writer: ObservedPeer, share: string, amount: number): void {
     const sum = (this.#added.get(share) ?? 0) + amount
     this.#added.set(share, sum)
     this.#seen.set(writer, share, sum)

@@ -20,8 +20,8 @@ interface Crash {
  */
 export class DetectionCheck implements Check {
   readonly #context: CheckContext
-  readonly #boundMs: number
-  readonly #undetected: Crash[] = []
+  readonly #timeoutMs: number
+  readonly #undetectedCrashes: Crash[] = []
   readonly deaths: Crash[] = []
   /** Number of times that an observer declared a running peer dead. */
   falseVerdicts = 0
@@ -32,9 +32,9 @@ export class DetectionCheck implements Check {
   readonly #stalledMs: (observer: ObservedPeer) => number
 
   /** `stalledMs` returns an observer's total stall time, which is excluded from its detection time. */
-  constructor(context: CheckContext, boundMs = Infinity, stalledMs: (observer: ObservedPeer) => number = () => 0) {
+  constructor(context: CheckContext, timeoutMs = Infinity, stalledMs: (observer: ObservedPeer) => number = () => 0) {
     this.#context = context
-    this.#boundMs = boundMs
+    this.#timeoutMs = timeoutMs
     this.#stalledMs = stalledMs
   }
 
@@ -57,12 +57,12 @@ export class DetectionCheck implements Check {
       lastDetectionWithStallsMs: 0,
       isLate: false,
     }
-    this.#undetected.push(death)
+    this.#undetectedCrashes.push(death)
     this.deaths.push(death)
   }
 
   onEnd(peer: ObservedPeer): void {
-    for (const death of this.#undetected) death.waiting.delete(peer.index)
+    for (const death of this.#undetectedCrashes) death.waiting.delete(peer.index)
     this.#falselyDead.delete(peer.name)
     for (const observers of this.#falselyDead.values()) observers.delete(peer.index)
   }
@@ -83,19 +83,19 @@ export class DetectionCheck implements Check {
   }
 
   onSweep(): void {
-    for (let i = this.#undetected.length - 1; i >= 0; i--) {
-      const death = this.#undetected[i] as Crash
-      if (death.waiting.size === 0) this.#undetected.splice(i, 1)
-      else if (!death.isLate && this.#context.nowMs() > death.atMs + this.#boundMs) {
+    for (let i = this.#undetectedCrashes.length - 1; i >= 0; i--) {
+      const death = this.#undetectedCrashes[i] as Crash
+      if (death.waiting.size === 0) this.#undetectedCrashes.splice(i, 1)
+      else if (!death.isLate && this.#context.nowMs() > death.atMs + this.#timeoutMs) {
         death.isLate = true
-        const expected = `all to notice within ${this.#boundMs} ms`
+        const expected = `all to notice within ${this.#timeoutMs} ms`
         this.#context.report('crashes are detected', [death.peer], expected, `${death.waiting.size} did not`)
       }
     }
   }
 
   #recordDetection(observer: ObservedPeer, peer: string, maxIncarnation: number): void {
-    for (const death of this.#undetected) {
+    for (const death of this.#undetectedCrashes) {
       const stalledMs = death.waiting.get(observer.index)
       if (death.peer !== peer || death.incarnation > maxIncarnation || stalledMs === undefined) continue
       death.waiting.delete(observer.index)

@@ -1,7 +1,7 @@
 import type { ReportViolation } from './checker.js'
 
 /** How long after its deadline a call may settle, in addition to any time that the caller was stalled. */
-const slackMs = 20
+const deadlineToleranceMs = 20
 /** Maximum number of times that an idempotent call may run. */
 const maxAttempts = 3
 
@@ -18,7 +18,7 @@ export interface CallInfo {
 export type CallOutcome = { readonly value: unknown } | { readonly code: string; readonly maybeExecuted: boolean }
 
 /** A dispatcher's gauges and their limits. */
-export interface Gauges {
+export interface DispatcherGauges {
   readonly pending: number
   /** Calls in the admission queue. */
   readonly waiting: number
@@ -56,7 +56,7 @@ export class DispatchCheck {
   }
 
   /** Returns the number of unsettled calls, for one caller or for all of them. */
-  open(caller?: string): number {
+  countPending(caller?: string): number {
     if (caller !== undefined) return this.#pending.get(caller)?.size ?? 0
     return [...this.#pending.values()].reduce((sum, { size }) => sum + size, 0)
   }
@@ -97,7 +97,7 @@ export class DispatchCheck {
     record.settled = settled
     this.settled++
     this.#pending.get(caller)?.delete(record)
-    if (this.#nowMs() > record.dueMs + slackMs) this.#reportOverdue(record)
+    if (this.#nowMs() > record.dueMs + deadlineToleranceMs) this.#reportOverdue(record)
     if ('code' in settled) return this.#checkError(record, settled)
     if (settled.value !== id) {
       this.#report('results are true', [caller], `${id}`, JSON.stringify(settled.value))
@@ -118,9 +118,9 @@ export class DispatchCheck {
   }
 
   /** Checks that a dispatcher has no overdue calls, and that its gauges are within their limits. */
-  checkDispatcher(peer: string, gauges: Gauges): void {
+  checkDispatcher(peer: string, gauges: DispatcherGauges): void {
     for (const record of this.#pending.get(peer) ?? []) {
-      if (this.#nowMs() <= record.dueMs + slackMs) continue
+      if (this.#nowMs() <= record.dueMs + deadlineToleranceMs) continue
       this.#reportOverdue(record)
       this.#pending.get(peer)?.delete(record)
     }
@@ -134,13 +134,18 @@ export class DispatchCheck {
     within('inflight', inflight, gauges.maxInflight)
     within('heldBytes', heldBytes, gauges.maxHeldBytes)
     // This detects a call that settled twice, because the dispatcher would have subtracted it twice.
-    if (pending + waiting !== this.open(peer)) {
-      this.#report('one outcome', [peer], `${this.open(peer)} calls under way`, `${pending}, and ${waiting} in line`)
+    if (pending + waiting !== this.countPending(peer)) {
+      this.#report(
+        'one outcome',
+        [peer],
+        `${this.countPending(peer)} calls under way`,
+        `${pending}, and ${waiting} in line`,
+      )
     }
   }
 
   /** Checks that a dispatcher holds no calls or bytes once all calls have finished. */
-  checkIdle(peer: string, { pending, waiting, inflight, heldBytes }: Gauges): void {
+  checkIdle(peer: string, { pending, waiting, inflight, heldBytes }: DispatcherGauges): void {
     if (pending === 0 && waiting === 0 && inflight === 0 && heldBytes === 0) return
     const found = `${pending} pending, ${waiting} waiting, ${inflight} inflight, ${heldBytes} bytes held`
     this.#report('nothing is left', [peer], 'nothing', found)

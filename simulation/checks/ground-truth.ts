@@ -73,7 +73,7 @@ export class GroundTruth {
   }
 
   /** Records that a peer crashed or left. */
-  ended(peer: string, how: 'crashed' | 'left'): void {
+  recordEnd(peer: string, how: 'crashed' | 'left'): void {
     const record = this.current(peer)
     if (record === undefined || record.ended !== undefined) return
     record.ended = how

@@ -46,8 +46,8 @@ export class KeyHistoryCheck implements Check {
   readonly #context: CheckContext
   readonly #seen = new PeerPairMap<ReportedKeys>()
   /** Removals that are only valid if a later notice explains them, oldest first. */
-  #unexplained: Removal[] = []
-  #rotation = 0
+  #unexplainedRemovals: Removal[] = []
+  #sweepCount = 0
 
   constructor(context: CheckContext) {
     this.#context = context
@@ -81,14 +81,16 @@ export class KeyHistoryCheck implements Check {
 
   /** Accepts the removal of a peer's keys, because the peer has a new incarnation or was forgotten. */
   #clearUnexplained(observer: ObservedPeer, peer: string): void {
-    this.#unexplained = this.#unexplained.filter((one) => one.observer !== observer || one.peer !== peer)
+    this.#unexplainedRemovals = this.#unexplainedRemovals.filter(
+      (one) => one.observer !== observer || one.peer !== peer,
+    )
   }
 
   onSweep(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
-    this.#rotation++
+    this.#sweepCount++
     this.#reportUnexplained()
     for (const observer of watched) {
-      const owner = up[(observer.index + this.#rotation) % up.length] as ObservedPeer
+      const owner = up[(observer.index + this.#sweepCount) % up.length] as ObservedPeer
       if (owner !== observer) this.#checkReadable(observer, owner)
     }
   }
@@ -150,14 +152,14 @@ export class KeyHistoryCheck implements Check {
         (order > last && hash === undefined) || (order >= last && deadlineMs <= nowMs + earlyExpiryMs),
     )
     if (end !== undefined) seen.orders.set(key, end.order)
-    else this.#unexplained.push({ observer, peer, key, atMs: nowMs })
+    else this.#unexplainedRemovals.push({ observer, peer, key, atMs: nowMs })
   }
 
   /** Reports removals that no notice has explained in time. */
   #reportUnexplained(): void {
     const untilMs = this.#context.nowMs() - explanationTimeoutMs
-    const recent = this.#unexplained.findIndex(({ atMs }) => atMs >= untilMs)
-    for (const removal of this.#unexplained.splice(0, recent < 0 ? this.#unexplained.length : recent)) {
+    const recent = this.#unexplainedRemovals.findIndex(({ atMs }) => atMs >= untilMs)
+    for (const removal of this.#unexplainedRemovals.splice(0, recent < 0 ? this.#unexplainedRemovals.length : recent)) {
       const { observer, peer, key, atMs } = removal
       this.#report('nothing made up', observer, peer, `${key} to be there`, `deleted or expired at ${atMs} ms`)
     }

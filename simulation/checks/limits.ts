@@ -2,7 +2,7 @@ import type { CheckContext, Check } from './checker.js'
 import type { TrafficClass } from '../world/traffic.js'
 
 /** Limits on a peer's traffic. */
-export interface Budgets {
+export interface TrafficBudgets {
   /** Maximum size of a datagram. */
   readonly datagramBytes: number
   /** Maximum rate per traffic class, averaged over {@link windowMs}. Classes that are omitted are unlimited. */
@@ -16,17 +16,17 @@ export const windowMs = 10_000
  * These budgets apply to every run, regardless of cluster size and faults. A peer has at most eight observers, and
  * sends each of them two heartbeats per second, in one datagram each.
  */
-const standardBudgets: Budgets = { datagramBytes: 1_400, bytesPerSecond: { liveness: 8 * 2 * 1_400 } }
+const standardBudgets: TrafficBudgets = { datagramBytes: 1_400, bytesPerSecond: { liveness: 8 * 2 * 1_400 } }
 
 /** Checks that datagrams stay within their size limit, and that each peer's traffic stays within its budget. */
 export class TrafficLimitsCheck implements Check {
   readonly #context: CheckContext
-  readonly #budgets: Budgets
+  readonly #budgets: TrafficBudgets
   #windowEndsMs = 0
   /** Bytes sent in the current window, by traffic class and peer index. */
   #sent: Record<TrafficClass, number[]> = { news: [], repair: [], liveness: [] }
 
-  constructor(context: CheckContext, budgets: Partial<Budgets> = {}) {
+  constructor(context: CheckContext, budgets: Partial<TrafficBudgets> = {}) {
     this.#context = context
     this.#budgets = { ...standardBudgets, ...budgets }
   }
@@ -37,10 +37,10 @@ export class TrafficLimitsCheck implements Check {
       this.#context.report('datagrams fit', [String(from)], `at most ${datagramBytes} bytes`, `${bytes}`)
     }
     const budget = bytesPerSecond[kind]
-    if (budget !== undefined) this.#count(from, kind, bytes, (budget * windowMs) / 1_000)
+    if (budget !== undefined) this.#checkBudget(from, kind, bytes, (budget * windowMs) / 1_000)
   }
 
-  #count(from: number, kind: TrafficClass, bytes: number, maxBytes: number): void {
+  #checkBudget(from: number, kind: TrafficClass, bytes: number, maxBytes: number): void {
     const nowMs = this.#context.nowMs()
     if (nowMs >= this.#windowEndsMs) {
       this.#windowEndsMs = nowMs + windowMs

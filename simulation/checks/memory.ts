@@ -11,22 +11,22 @@ const slackBytes = 4 << 20
 /** Checks that memory usage returns to its baseline when the cluster returns to its earlier state. */
 export class MemoryLeakCheck {
   readonly #report: ReportViolation
-  readonly #heldBytes: () => number
+  readonly #measureBytes: () => number
   #baselineBytes = Infinity
 
   /** `heldBytes` measures memory usage. By default, it returns heap plus external memory after garbage collection. */
-  constructor(report: ReportViolation, heldBytes: () => number = measureMemoryAfterGC) {
+  constructor(report: ReportViolation, measureBytes: () => number = measureMemoryAfterGC) {
     this.#report = report
-    this.#heldBytes = heldBytes
+    this.#measureBytes = measureBytes
   }
 
   measureBaseline(): void {
-    this.#baselineBytes = this.#heldBytes()
+    this.#baselineBytes = this.#measureBytes()
   }
 
   /** Reports excessive growth. The cluster must be in the same state as when the baseline was measured. */
   compareWithBaseline(): void {
-    const bytes = this.#heldBytes()
+    const bytes = this.#measureBytes()
     const maxBytes = Math.round(this.#baselineBytes * (1 + maxGrowthRatio) + slackBytes)
     if (bytes > maxBytes) this.#report('memory comes back', [], `at most ${maxBytes} bytes`, `${bytes}`)
   }

@@ -18,7 +18,7 @@ const emptyBytes = new Uint8Array(0)
  */
 export class VirtualSignatureProvider implements SignatureProvider {
   readonly #name: string
-  #salts = 0
+  #saltCount = 0
 
   constructor(name: string) {
     this.#name = name
@@ -48,7 +48,7 @@ export class VirtualSignatureProvider implements SignatureProvider {
   }
 
   salt(): Uint8Array {
-    const salt = encoder.encode(`${this.#name} ${++this.#salts}`)
+    const salt = encoder.encode(`${this.#name} ${++this.#saltCount}`)
     return this.hash(salt, emptyBytes).slice(0, saltBytes)
   }
 }

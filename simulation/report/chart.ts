@@ -13,13 +13,13 @@ export function plot(curve: Curve, scale: Scale, columns = 60, rows = 6): string
     const line = shares.map((share) => blocks[Math.max(0, Math.min(8, Math.round((share * rows - below) * 8)))])
     return `${label.padStart(5)} │${line.join('')}`
   })
-  return [...lines, ...axisLines(axis, columns)].join('\n')
+  return [...lines, ...drawAxis(axis, columns)].join('\n')
 }
 
 /**
  * Returns the axis line with its ticks, and the line of labels. A label that would touch the previous one is omitted.
  */
-function axisLines({ labels }: Axis, columns: number): [string, string] {
+function drawAxis({ labels }: Axis, columns: number): [string, string] {
   const head = '  0 % └'
   let [rule, texts] = [head + '─'.repeat(columns), '']
   for (const [place, text] of labels) {

@@ -41,7 +41,7 @@ export async function report(scenario: Scenario, request: Request, { print, log 
       const title = formatReplayCommand(scenario, settings, command)
       writeFileSync(
         request.svg,
-        film === undefined ? plotSVG(outcome.curve, scaleOf(scenario), title) : renderFilmSVG(film),
+        film === undefined ? plotSVG(outcome.curve, getChartScale(scenario), title) : renderFilmSVG(film),
       )
     }
     if (hasPassed(outcome)) continue
@@ -118,12 +118,12 @@ function formatDetails(scenario: Scenario, { settings, outcome, wallMs }: Run): 
   const width = Math.max(...rows.map(([label]) => label.length))
   const lines = [...rows.map(([label, value]) => `${label.padEnd(width)}  ${value}`), ...formatViolations(outcome)]
   if (outcome.faults !== undefined) lines.push('', ...formatFaultTable(outcome.faults))
-  const chart = plot(outcome.curve, scaleOf(scenario))
+  const chart = plot(outcome.curve, getChartScale(scenario))
   if (chart !== '') lines.push('', scenario.chartTitle, chart)
   return lines.join('\n')
 }
 
-function scaleOf({ chartScale = 'linear' }: Scenario): Scale {
+function getChartScale({ chartScale = 'linear' }: Scenario): Scale {
   return chartScale
 }
 

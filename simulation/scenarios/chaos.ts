@@ -88,7 +88,7 @@ export const maps = createChaosScenario(
 )
 
 /** A layer on top of the protocol that adds its own steps and checks to the run. */
-interface Layer {
+interface ChaosLayer {
   /** The layer's kinds of step, with their relative frequencies. */
   readonly weights: Readonly<Record<string, number>>
   /** The metrics that the layer adds to the run's results. */
@@ -102,7 +102,7 @@ interface Layer {
 function createChaosScenario(
   choice: ScenarioInfo,
   config: Partial<GossipConfig>,
-  createLayer?: (cluster: Cluster) => Layer,
+  createLayer?: (cluster: Cluster) => ChaosLayer,
 ): Scenario {
   return {
     ...choice,
@@ -112,8 +112,8 @@ function createChaosScenario(
       const faults = new FaultInjector(settings, config, beside, createLayer)
       const { cluster } = faults
       cluster.assemble(progress)
-      faults.inject()
-      faults.end()
+      faults.injectFaults()
+      faults.endFaults()
       const endedMs = cluster.nowMs
       const isConverged =
         cluster.runUntilConverged(convergenceTimeoutMs) && faults.waitForLayerConvergence(convergenceTimeoutMs)
@@ -132,19 +132,19 @@ class FaultInjector {
   readonly cluster: Cluster
   steps = 0
   readonly #random: Random
-  readonly #kinds: string[]
+  readonly #weightedKinds: string[]
   readonly #maxSteps: number
   readonly #excludedKinds: readonly string[]
   readonly #meanIntervalMs: number
   #valueCount = 0
   #hasEnded = false
-  readonly #layer: Layer | undefined
+  readonly #layer: ChaosLayer | undefined
 
   constructor(
     settings: Settings,
     config: Partial<GossipConfig>,
     beside: Release | undefined,
-    createLayer: ((cluster: Cluster) => Layer) | undefined,
+    createLayer: ((cluster: Cluster) => ChaosLayer) | undefined,
   ) {
     // This doesn't use the run's random generator, because `--peers` must not affect the other random choices.
     const peers = settings.peers ?? 3 + ((settings.seed * 7919) % (createLayer === undefined ? 18 : 6))
@@ -169,19 +169,19 @@ class FaultInjector {
     const all: Readonly<Record<string, number>> = { ...weights, ...this.#layer?.weights }
     const names = new Set<string>([...mixture, ...Object.keys(this.#layer?.weights ?? {})])
     const bag = [...names].flatMap((kind) => Array.from({ length: all[kind] ?? 0 }, () => kind))
-    this.#kinds = bag.filter((kind) => !this.#excludedKinds.includes(kind))
+    this.#weightedKinds = bag.filter((kind) => !this.#excludedKinds.includes(kind))
     // The fuzzer has its own seed, because `--without stranger` must not affect the other random choices.
     const random = seededRandom(settings.seed + fuzzerSeedOffset)
     if (randomChance(random, 0.5) && !this.#excludedKinds.includes('stranger')) this.#startFuzzer(random)
   }
 
   /** Performs all steps. */
-  inject(): void {
+  injectFaults(): void {
     for (; this.steps < this.#maxSteps; this.steps++) {
       // Each step has its own generator, so that removing steps or kinds doesn't change the remaining steps.
       const random = this.#random.fork(String(this.steps))
       this.cluster.world.run(this.#meanIntervalMs * 2 * random.unit())
-      const kind = pick(random, this.#kinds)
+      const kind = pick(random, this.#weightedKinds)
       if (kind !== undefined) this.#step(kind, random)
     }
   }
@@ -204,7 +204,7 @@ class FaultInjector {
   }
 
   /** Ends all faults: repairs the network and starts all peers that are down. */
-  end(): void {
+  endFaults(): void {
     const { network } = this.cluster.world
     this.#hasEnded = true
     network.heal()

@@ -22,7 +22,7 @@ const detectionTimeoutMs = 10_000
 const forgetAfterMs = 20_000
 
 /** Number of keys per peer. */
-const keys = 5
+const keysPerPeer = 5
 
 /** Peers keep crashing, leaving and rejoining while others set keys. Checks that no memory leaks. */
 export const churn: Scenario = {
@@ -39,7 +39,7 @@ export const churn: Scenario = {
     const memory = new MemoryLeakCheck(cluster.world.checker.report)
     const detection = cluster.world.checker.add((context) => new DetectionCheck(context, detectionTimeoutMs))
     const writeKeys = (peer: BarePeer): void => {
-      for (let key = 0; key < keys; key++) peer.set(`key ${key}`, Uint8Array.of(0, key))
+      for (let key = 0; key < keysPerPeer; key++) peer.set(`key ${key}`, Uint8Array.of(0, key))
     }
     cluster.peers.forEach(writeKeys)
     cluster.world.run(settleMs)
@@ -54,7 +54,7 @@ export const churn: Scenario = {
         peer.crash(cluster.random.below(2) === 0)
       } else peer.leave()
       const writer = pick(cluster.random, cluster.peers)
-      if (writer?.isUp === true) writer.set(`key ${change % keys}`, Uint8Array.of(change & 255, change >> 8))
+      if (writer?.isUp === true) writer.set(`key ${change % keysPerPeer}`, Uint8Array.of(change & 255, change >> 8))
       cluster.world.run(churnIntervalMs * 2 * cluster.random.unit())
       progress(`change ${change + 1} of ${changes}`)
     }

@@ -67,7 +67,7 @@ export class Cluster {
    */
   #curve: (readonly [number, number])[] = [[0, 0]]
   #sampleMs = sampleMs
-  #sentBefore = createTrafficCounters()
+  #previousTraffic = createTrafficCounters()
   /** Whether peers start without seeds, because they will receive the complete membership. */
   #awaitsBootstrap: boolean
 
@@ -139,7 +139,8 @@ export class Cluster {
     if (this.#awaitsBootstrap) this.world.time.after(1_000_000, { run: () => this.#bootstrap(progress) })
     const untilMs = this.nowMs + joinTimeoutMs
     while (this.nowMs < untilMs) {
-      if (this.world.runUntil(() => this.peers.every(({ isUp }) => isUp) && this.isComplete(), 1_000, 100)) return true
+      if (this.world.runUntil(() => this.peers.every(({ isUp }) => isUp) && this.isMembershipComplete(), 1_000, 100))
+        return true
       const known = (this.#liveCounts.reduce((sum, live) => sum + live, 0) / this.peers.length).toFixed(1)
       progress(`${Math.round(this.nowMs / 1_000)} s: a peer knows ${known} of ${this.peers.length - 1} others`)
     }
@@ -159,7 +160,7 @@ export class Cluster {
   }
 
   /** Whether every running peer sees the correct number of live peers. */
-  isComplete(): boolean {
+  isMembershipComplete(): boolean {
     const up = this.peers.filter((peer) => peer.isUp)
     return up.length > 0 && up.every((peer) => this.#liveCounts[peer.index] === up.length - 1)
   }
@@ -170,9 +171,9 @@ export class Cluster {
   }
 
   /** Returns the traffic sent since the previous call. */
-  sent(): Record<TrafficClass, Count> {
-    const before = this.#sentBefore
-    this.#sentBefore = trafficSince(this.world.traffic, createTrafficCounters())
+  takeTraffic(): Record<TrafficClass, Count> {
+    const before = this.#previousTraffic
+    this.#previousTraffic = trafficSince(this.world.traffic, createTrafficCounters())
     return trafficSince(this.world.traffic, before)
   }
 

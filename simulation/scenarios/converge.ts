@@ -33,7 +33,7 @@ export const converge: Scenario = {
     })
     const isAssembled = cluster.assemble(progress)
     cluster.world.run(settleMs)
-    cluster.sent()
+    cluster.takeTraffic()
     const startMs = cluster.nowMs
     const setAtMs: number[] = []
     const latenciesMs = new Float64Array(updates * (peers - 1))
@@ -54,7 +54,7 @@ export const converge: Scenario = {
       progress(`update ${update + 1} of ${updates}: ${reached} of ${(update + 1) * (peers - 1)} reached`)
     }
     const isConverged = cluster.world.runUntil(() => reached === updates * (peers - 1), deliveryTimeoutMs)
-    const sent = cluster.sent()
+    const sent = cluster.takeTraffic()
     const seconds = (cluster.nowMs - startMs) / 1_000
     const reachedMs = latenciesMs.subarray(0, reached)
     const p50Ms = rounded(quantile(reachedMs, 0.5))

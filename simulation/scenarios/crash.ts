@@ -9,7 +9,7 @@ import type { Scenario } from './scenario.js'
 const settleMs = 10_000
 
 /** Time limit for all peers to detect a crash. */
-const maxDetectMs = 30_000
+const detectionTimeoutMs = 30_000
 
 /** The approximate delay between the last detection and the restart. The same delay follows the restart. */
 const restartDelayMs = 3_000
@@ -40,7 +40,7 @@ export const crash: Scenario = {
       onCue,
     })
     const stalledMs = ({ index }: ObservedPeer): number => cluster.peers[index]?.machine.stalledMs ?? 0
-    const detection = cluster.world.checker.add((context) => new DetectionCheck(context, maxDetectMs, stalledMs))
+    const detection = cluster.world.checker.add((context) => new DetectionCheck(context, detectionTimeoutMs, stalledMs))
     const isAssembled = cluster.assemble(progress)
     cluster.world.run(settleMs)
     const falseBefore = { verdicts: detection.falseVerdicts, deaths: detection.falseDeaths }
@@ -54,7 +54,7 @@ export const crash: Scenario = {
       cluster.cue({ kind: 'crash', victim })
       victim.crash()
       const death = detection.deaths.at(-1)
-      const isNoticed = cluster.world.runUntil(() => death?.waiting.size === 0, maxDetectMs + 2_000)
+      const isNoticed = cluster.world.runUntil(() => death?.waiting.size === 0, detectionTimeoutMs + 2_000)
       isConverged &&= isNoticed
       detectMs.push(Math.max(0, ...(death?.detectionTimesMs ?? [])))
       cluster.world.run(restartDelayMs * (0.5 + cluster.random.unit()))

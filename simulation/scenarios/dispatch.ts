@@ -1,7 +1,7 @@
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import type { Call, CallError, CallOptions, Dispatcher, DispatcherOptions } from '../../lib/work/index.js'
-import { DispatchCheck, type Gauges } from '../checks/dispatch.js'
+import { DispatchCheck, type DispatcherGauges } from '../checks/dispatch.js'
 import type { Conditions } from '../world/conditions.js'
 import type { Violation } from '../checks/checker.js'
 import { mixedReleases, present, loadRelease, type Release } from '../release.js'
@@ -76,8 +76,8 @@ class DispatchRun {
   readonly #random: Random
   readonly #check: DispatchCheck
   readonly #violations: Violation[] = []
-  readonly #kinds: readonly StepKind[]
-  readonly #steps: number
+  readonly #stepKinds: readonly StepKind[]
+  readonly #maxSteps: number
   readonly #meanIntervalMs: number
   readonly #nodes: DispatchNode[] = []
   readonly #excludedKinds: readonly string[]
@@ -85,8 +85,8 @@ class DispatchRun {
   readonly #latenciesMs: number[] = []
   readonly #startMs: number
   #hasRecovered = false
-  #calls = 0
-  #executions = 0
+  #callCount = 0
+  #executionCount = 0
   #stepsDone = 0
 
   constructor(settings: Settings, beside: Release | undefined) {
@@ -105,9 +105,9 @@ class DispatchRun {
         void this.#violations.push({ invariant, atMs: this.sim.now(), peers: who, expected, found }),
     })
     const mixture = kinds.filter((kind) => kind === 'restart' || !randomChance(random, 0.35))
-    this.#kinds = mixture.filter((kind) => !settings.without.includes(kind))
+    this.#stepKinds = mixture.filter((kind) => !settings.without.includes(kind))
     this.#meanIntervalMs = 5 + random.below(60)
-    this.#steps = Math.min(
+    this.#maxSteps = Math.min(
       settings.steps ?? Infinity,
       Math.round((10_000 + random.below(20_000)) / this.#meanIntervalMs),
     )
@@ -116,14 +116,14 @@ class DispatchRun {
 
   /** Performs all steps, which are calls interleaved with faults. */
   async injectFaults(progress: (line: string) => void): Promise<void> {
-    for (; this.#stepsDone < this.#steps; this.#stepsDone++) {
+    for (; this.#stepsDone < this.#maxSteps; this.#stepsDone++) {
       const random = this.#random.fork(String(this.#stepsDone))
       await this.sim.run(this.#meanIntervalMs * 2 * random.unit())
-      this.#sweep()
+      this.#checkDispatchers()
       const index = random.below(this.#nodes.length)
-      if (randomChance(random, 0.9)) this.#callFrom(index, random)
-      else this.#step(pick(random, this.#kinds), index, random)
-      progress(`${this.#stepsDone} of ${this.#steps} steps, ${this.#check.settled} calls settled`)
+      if (randomChance(random, 0.9)) this.#makeRandomCalls(index, random)
+      else this.#step(pick(random, this.#stepKinds), index, random)
+      progress(`${this.#stepsDone} of ${this.#maxSteps} steps, ${this.#check.settled} calls settled`)
     }
   }
 
@@ -133,8 +133,9 @@ class DispatchRun {
     this.sim.network.set({ latencyMs: [0.5, 1.5], loss: 0, duplication: 0, reordering: 0, corruption: 0 })
     for (const [index, { isUp }] of this.#nodes.entries()) if (!isUp) this.#restart(index)
     await this.sim.run(settleMs)
-    this.#sweep()
-    for (const [index, node] of this.#nodes.entries()) this.#check.checkIdle(this.#name(index), this.#gauges(node))
+    this.#checkDispatchers()
+    for (const [index, node] of this.#nodes.entries())
+      this.#check.checkIdle(this.#getPeerName(index), this.#getGauges(node))
     const task: Task = { id: 0, ms: 1 }
     const requests = this.#nodes.flatMap(({ work }) => services.map((service) => work.request(service, task)))
     let succeeded = 0
@@ -151,8 +152,8 @@ class DispatchRun {
     const figures: Outcome['figures'] = {
       peers: this.#nodes.length,
       steps: this.#stepsDone,
-      calls: this.#calls,
-      begun: this.#executions,
+      calls: this.#callCount,
+      begun: this.#executionCount,
       outcomes: Object.fromEntries([...this.#outcomeCounts].sort(([a], [b]) => (a < b ? -1 : 1))),
       p50Ms: rounded(quantile(this.#latenciesMs, 0.5)),
       maxMs: rounded(quantile(this.#latenciesMs, 1)),
@@ -190,7 +191,7 @@ class DispatchRun {
       service,
       async ({ id, ms, fails, padding }: Task, call: Call) => {
         if (id !== 0) {
-          this.#executions++
+          this.#executionCount++
           this.#check.recordExecution(id, peer.name)
         }
         if (ms > 0) await new Promise<void>((resolve) => peer.after(ms, () => resolve()))
@@ -202,16 +203,16 @@ class DispatchRun {
   }
 
   #restart(index: number): void {
-    this.#check.abandonCalls(this.#name(index))
+    this.#check.abandonCalls(this.#getPeerName(index))
     this.sim.restart(index)
     this.#nodes[index] = this.#createNode(index)
   }
 
-  #name(index: number): string {
+  #getPeerName(index: number): string {
     return (this.sim.peers[index] as Telepathine).name
   }
 
-  #gauges({ work, stopping }: DispatchNode): Gauges {
+  #getGauges({ work, stopping }: DispatchNode): DispatcherGauges {
     const { pending, inflight, heldBytes } = work.stats
     const maxSlots = services.reduce((sum, service) => sum + slots[service][0] + slots[service][1], 0)
     const dispatchers = 1 + stopping.size
@@ -228,17 +229,17 @@ class DispatchRun {
     }
   }
 
-  #sweep(): void {
+  #checkDispatchers(): void {
     for (const [index, node] of this.#nodes.entries()) {
-      if (node.isUp) this.#check.checkDispatcher(this.#name(index), this.#gauges(node))
+      if (node.isUp) this.#check.checkDispatcher(this.#getPeerName(index), this.#getGauges(node))
     }
   }
 
-  #callFrom(index: number, random: Random): void {
+  #makeRandomCalls(index: number, random: Random): void {
     const { work, isUp } = this.#nodes[index] as DispatchNode
     if (!isUp) return
     for (let i = random.below(randomChance(random, 0.1) ? maxBurstCalls : 4); i >= 0; i--) {
-      const id = ++this.#calls
+      const id = ++this.#callCount
       const timeout = 1 + random.below(maxTimeoutMs)
       const idempotent = randomChance(random, 0.3)
       const isLarge = randomChance(random, 0.03)
@@ -254,7 +255,7 @@ class DispatchRun {
       }
       const startMs = this.sim.now()
       const peer = this.sim.peers[index]
-      const caller = this.#name(index)
+      const caller = this.#getPeerName(index)
       this.#check.made({ id, caller, idempotent, dueMs: startMs + timeout })
       const recordOutcome = (outcome: string, settled: Parameters<DispatchCheck['recordOutcome']>[1]): void => {
         // Ignore outcomes from a peer instance that was replaced by a restart.
@@ -301,14 +302,14 @@ class DispatchRun {
       case 'crash':
       case 'vanish':
         node.isUp = false
-        this.#check.abandonCalls(this.#name(index))
+        this.#check.abandonCalls(this.#getPeerName(index))
         return this.sim.crash(index, { silent: kind === 'vanish' })
       case 'leave':
         node.isUp = false
         return void this.sim.peers[index]?.stop()
       case 'pause': {
         const ms = random.below(2_000)
-        this.#check.recordStall(this.#name(index), this.sim.now() + ms)
+        this.#check.recordStall(this.#getPeerName(index), this.sim.now() + ms)
         return this.sim.pause(index, ms)
       }
       case 'withdraw': {

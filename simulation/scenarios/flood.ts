@@ -3,7 +3,7 @@ import type { BarePeer } from '../peers/bare-peer.js'
 import type { Cluster } from './cluster.js'
 
 /** Number of keys that each peer updates in rotation. */
-const keys = 20
+const keysPerPeer = 20
 
 /** A peer and the statistics of its updates. */
 export interface FloodWriter {
@@ -92,7 +92,7 @@ export class Flood {
     const value = new Uint8Array(this.#valueBytes)
     new DataView(value.buffer).setUint32(0, number)
     try {
-      if (!writer.peer.set(`key ${number % keys}`, value)) {
+      if (!writer.peer.set(`key ${number % keysPerPeer}`, value)) {
         writer.slowed++
         writer.isWaiting = writer.waitsForDrain
       }

@@ -35,27 +35,27 @@ const valueBytes = { least: 1_000, step: 20, count: 21 }
  * Runs one fault on a cluster with one sick peer. All peers serve calls, some healthy peers make calls, and the first
  * healthy peer also writes values.
  */
-export class GrayRun {
+export class GrayFailureRun {
   readonly sim: Simulation
   /** The fraction of healthy peers that consider the sick peer alive, as `[ms, fraction]` points. */
   readonly curve: [number, number][] = []
-  readonly #sick: Telepathine
-  readonly #healthy: readonly Telepathine[]
+  readonly #sickPeer: Telepathine
+  readonly #healthyPeers: readonly Telepathine[]
   readonly #callers: readonly Dispatcher[]
   readonly #progress: ProgressLogger
   readonly #startMs: number
-  #calls = { plain: noCalls(), keyed: noCalls() }
-  #pending = 0
-  #keys = 0
-  #writes = 0
+  #calls = { plain: createCallCounts(), keyed: createCallCounts() }
+  #pendingCalls = 0
+  #routingKeyCount = 0
+  #writeCount = 0
   /** The time of the write that the sick peer hasn't received yet. */
   #writtenAtMs: number | undefined
   #slowestWriteMs = 0
 
   constructor(options: SimulationOptions, sick: number, progress: ProgressLogger) {
     this.sim = new Simulation(options)
-    this.#sick = this.sim.peers[sick] as Telepathine
-    this.#healthy = this.sim.peers.toSpliced(sick, 1)
+    this.#sickPeer = this.sim.peers[sick] as Telepathine
+    this.#healthyPeers = this.sim.peers.toSpliced(sick, 1)
     const dispatchers = this.sim.peers.map((peer) => new Dispatcher(peer))
     for (const work of dispatchers) work.serve('ping', () => true)
     this.#callers = dispatchers.toSpliced(sick, 1).slice(0, maxCallers)
@@ -69,40 +69,41 @@ export class GrayRun {
 
   /** Forms the cluster, runs it with the fault for `seconds`, and heals it. */
   async measure(fault: GrayFault, seconds: number): Promise<FaultResults> {
-    await this.#converge('forming the cluster')
+    await this.#waitForConvergence('forming the cluster')
     for (let ms = 0; ms < warmUpMs; ms += stepMs) {
-      this.#call()
+      this.#makeCalls()
       await this.#step('warming up')
     }
-    this.#calls = { plain: noCalls(), keyed: noCalls() }
-    const deaths = new DeathCounter(this.sim, this.#sick)
-    this.#sick.on('set', (_, key) => key === 'value' && this.#endWrite())
+    this.#calls = { plain: createCallCounts(), keyed: createCallCounts() }
+    const deaths = new DeathCounter(this.sim, this.#sickPeer)
+    this.#sickPeer.on('set', (_, key) => key === 'value' && this.#endWrite())
     this.#inject(fault)
     for (let ms = 0; ms < seconds * 1_000; ms += stepMs) {
-      this.#call()
+      this.#makeCalls()
       if (this.#writtenAtMs === undefined) this.#write()
       await this.#step(`${Math.floor(ms / 1_000)} of ${seconds} s`)
     }
     this.#endWrite()
     const during = { ...deaths.sickPeerStats(), writeMaxMs: rounded(this.#slowestWriteMs) }
     // Healing the network any earlier would let the last calls succeed.
-    for (let ms = 0; ms <= timeoutMs && this.#pending > 0; ms += stepMs) await this.#step('awaiting the last calls')
+    for (let ms = 0; ms <= timeoutMs && this.#pendingCalls > 0; ms += stepMs)
+      await this.#step('awaiting the last calls')
     this.sim.heal()
-    const convergedMs = await this.#converge('healing')
+    const convergedMs = await this.#waitForConvergence('healing')
     return { fault: fault.name, ...during, ...deaths.healthyPeerStats(), ...this.#calls, convergedMs }
   }
 
   #inject({ inbound = {}, outbound = {}, hitsOneLink }: GrayFault): void {
     const { network, peers } = this.sim
-    const sick = peers.indexOf(this.#sick)
-    for (const peer of hitsOneLink ? this.#healthy.slice(0, 1) : this.#healthy) {
+    const sick = peers.indexOf(this.#sickPeer)
+    for (const peer of hitsOneLink ? this.#healthyPeers.slice(0, 1) : this.#healthyPeers) {
       network.link(peers.indexOf(peer), sick, inbound)
       network.link(sick, peers.indexOf(peer), outbound)
     }
   }
 
   /** Returns how many milliseconds it takes all peers to agree, or null on timeout. */
-  async #converge(phase: string): Promise<number | null> {
+  async #waitForConvergence(phase: string): Promise<number | null> {
     for (let ms = stepMs; ms <= convergenceTimeoutMs; ms += stepMs) {
       await this.#step(phase)
       if (this.sim.differences().length === 0) return ms
@@ -112,23 +113,26 @@ export class GrayRun {
 
   async #step(phase: string): Promise<void> {
     await this.sim.run(stepMs)
-    const listing = this.#healthy.filter((peer) => peer.livePeers().includes(this.#sick.name))
-    this.curve.push([this.elapsedMs, listing.length / this.#healthy.length])
+    const listing = this.#healthyPeers.filter((peer) => peer.livePeers().includes(this.#sickPeer.name))
+    this.curve.push([this.elapsedMs, listing.length / this.#healthyPeers.length])
     this.#progress(phase)
   }
 
-  #call(): void {
+  #makeCalls(): void {
     for (const work of this.#callers) {
       void this.#request(work, this.#calls.plain, { timeout: timeoutMs })
-      void this.#request(work, this.#calls.keyed, { timeout: timeoutMs, select: { key: `key ${this.#keys++}` } })
+      void this.#request(work, this.#calls.keyed, {
+        timeout: timeoutMs,
+        select: { key: `key ${this.#routingKeyCount++}` },
+      })
     }
   }
 
   async #request(work: Dispatcher, counts: CallCounts, options: CallOptions): Promise<void> {
     counts.calls++
-    this.#pending++
+    this.#pendingCalls++
     await work.request('ping', null, options).catch(() => counts.failed++)
-    this.#pending--
+    this.#pendingCalls--
   }
 
   /**
@@ -137,7 +141,7 @@ export class GrayRun {
   #write(): void {
     const { least, step, count } = valueBytes
     this.#writtenAtMs = this.sim.now()
-    this.#healthy[0]?.set('value', 'x'.repeat(least + step * (this.#writes++ % count)))
+    this.#healthyPeers[0]?.set('value', 'x'.repeat(least + step * (this.#writeCount++ % count)))
   }
 
   #endWrite(): void {
@@ -146,6 +150,6 @@ export class GrayRun {
   }
 }
 
-function noCalls(): CallCounts {
+function createCallCounts(): CallCounts {
   return { calls: 0, failed: 0 }
 }

@@ -4,7 +4,7 @@ import type { FaultResults } from '../report/fault-table.js'
 import { Trace } from '../report/trace.js'
 import type { ConditionChanges } from '../world/conditions.js'
 import { choices } from './choices.js'
-import { GrayRun, type GrayFault } from './gray-run.js'
+import { GrayFailureRun, type GrayFault } from './gray-run.js'
 import type { Scenario } from './scenario.js'
 
 const blocked: ConditionChanges = { datagrams: false, streams: false }
@@ -38,7 +38,7 @@ export const gray: Scenario = {
     let virtualMs = 0
     for (const [i, fault] of faults.entries()) {
       const title = `fault ${i + 1} of ${faults.length}, ${fault.name}`
-      const run = new GrayRun({ seed, peers, loss, latencyMs }, sick, (line) => progress(`${title}: ${line}`))
+      const run = new GrayFailureRun({ seed, peers, loss, latencyMs }, sick, (line) => progress(`${title}: ${line}`))
       rows.push(await run.measure(fault, seconds))
       for (const one of run.sim.violations) violations.push({ ...one, atMs: virtualMs + one.atMs })
       for (const [ms, share] of run.curve) curve.push([virtualMs + ms, share])

@@ -25,7 +25,7 @@ export const idle: Scenario = {
     const assembledMs = cluster.nowMs
     cluster.world.run(settleMs)
     cluster.world.checker.add((context) => new TrafficLimitsCheck(context, { bytesPerSecond }))
-    cluster.sent()
+    cluster.takeTraffic()
     const steps = cluster.world.time.steps
     const startedAt = process.hrtime.bigint()
     const cpuBefore = process.cpuUsage()
@@ -35,7 +35,7 @@ export const idle: Scenario = {
     }
     const wallSeconds = Number(process.hrtime.bigint() - startedAt) / 1e9
     const cpu = process.cpuUsage(cpuBefore)
-    const sent = cluster.sent()
+    const sent = cluster.takeTraffic()
     const perPeerPerSecond = (count: number): number => rounded(count / peers / seconds)
     const { news, repair, liveness } = sent
     return cluster.outcome(
@@ -52,7 +52,7 @@ export const idle: Scenario = {
         wallVirtualSecondsPerSecond: rounded(seconds / wallSeconds),
         wallVirtualSecondsPerCpuSecond: rounded((seconds * 1e6) / (cpu.user + cpu.system)),
       },
-      isAssembled && cluster.isComplete(),
+      isAssembled && cluster.isMembershipComplete(),
     )
   },
 }

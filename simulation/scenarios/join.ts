@@ -53,7 +53,7 @@ export const join: Scenario = {
       cluster.cue({ kind: 'join', joiner, keys: peers * keys })
       cluster.start(joiner)
       const isComplete = cluster.world.runUntil(
-        () => knownMs > 0 && knowsMs > 0 && cluster.isComplete(),
+        () => knownMs > 0 && knowsMs > 0 && cluster.isMembershipComplete(),
         joinTimeoutMs,
         1,
       )

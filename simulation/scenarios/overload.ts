@@ -41,7 +41,7 @@ export const overload: Scenario = {
     const untilMs = cluster.nowMs + floodMs
     const updates = settings.times ?? Infinity
     const flood = new Flood(cluster, { everyMs: updateIntervalMs, valueBytes, untilMs, updates })
-    cluster.sent()
+    cluster.takeTraffic()
     const stale: number[][] = []
     while (cluster.nowMs < untilMs) {
       cluster.world.run(Math.min(sampleIntervalMs, untilMs - cluster.nowMs))
@@ -51,7 +51,7 @@ export const overload: Scenario = {
         `${sum(flood, rejectedCount)} rejected`
       progress(`${Math.round((floodMs - untilMs + cluster.nowMs) / 1_000)} of ${seconds} s: ${words}`)
     }
-    const { news, repair } = cluster.sent()
+    const { news, repair } = cluster.takeTraffic()
     const known = flood.writers.map(
       ({ receivedCounts: of }) => of.reduce((total, count) => total + count, 0) / (peers - 1),
     )

@@ -42,7 +42,7 @@ export const partition: Scenario = {
     cluster.cue({ kind: 'heal' })
     cluster.world.network.heal()
     const healedMs = cluster.nowMs
-    const isTogether = cluster.world.runUntil(() => cluster.isComplete(), convergenceTimeoutMs)
+    const isTogether = cluster.world.runUntil(() => cluster.isMembershipComplete(), convergenceTimeoutMs)
     const togetherMs = rounded(cluster.nowMs - healedMs)
     const isConverged = cluster.runUntilConverged(convergenceTimeoutMs)
     const convergedMs = rounded(cluster.nowMs - healedMs)

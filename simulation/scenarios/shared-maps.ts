@@ -43,24 +43,26 @@ export class SharedMapsLayer {
   readonly weights = { put: 30, lease: 8, remove: 12, count: 8, track: 14, untrack: 14, clock: 3, jump: 0 }
   readonly #skewMs = new Map<ObservedPeer, number>()
   readonly #cluster: Cluster
-  readonly #check: SharedMapsCheck
-  readonly #counters: CountersCheck
-  readonly #shared = new Map<ObservedPeer, SharedState>()
+  readonly #mapsCheck: SharedMapsCheck
+  readonly #countersCheck: CountersCheck
+  readonly #stateByPeer = new Map<ObservedPeer, SharedState>()
   readonly #keys = Array.from({ length: 6 }, (_, i) => `key ${i}`)
-  readonly #presences: PresenceCheck
+  readonly #presenceCheck: PresenceCheck
   /** The total that each peer incarnation has added, by the key of its share. */
-  readonly #added = new Map<string, number>()
-  #ids = 0
+  readonly #totalsByShare = new Map<string, number>()
+  #lastId = 0
   /** Whether any peer has run an earlier release. */
   #hadOldRelease = false
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster
     const { checker } = cluster.world
-    this.#check = checker.add((context) => new SharedMapsCheck(context, (observer, key) => this.#read(observer, key)))
-    this.#counters = checker.add((context) => new CountersCheck(context, (observer) => this.#readShares(observer)))
-    this.#presences = new PresenceCheck(checker.report)
-    const checks = { maps: this.#check, counters: this.#counters, 'presence lists': this.#presences }
+    this.#mapsCheck = checker.add(
+      (context) => new SharedMapsCheck(context, (observer, key) => this.#read(observer, key)),
+    )
+    this.#countersCheck = checker.add((context) => new CountersCheck(context, (observer) => this.#readShares(observer)))
+    this.#presenceCheck = new PresenceCheck(checker.report)
+    const checks = { maps: this.#mapsCheck, counters: this.#countersCheck, 'presence lists': this.#presenceCheck }
     for (const [what, check] of Object.entries(checks)) {
       checker.add(
         (context) =>
@@ -72,14 +74,14 @@ export class SharedMapsLayer {
     }
     for (const peer of cluster.peers) {
       peer.layer = (notices) => {
-        if (runsCurrentRelease(peer)) this.#getState(peer).tracked.notices(notices)
+        if (runsCurrentRelease(peer)) this.#getState(peer).tracked.handleNotices(notices)
         else this.#hadOldRelease = true
       }
     }
   }
 
   get figures(): ScenarioMetrics {
-    return { equalStampLosses: this.#check.equalStampLosses }
+    return { equalStampLosses: this.#mapsCheck.equalStampLosses }
   }
 
   /** Performs one step on a peer's map, counter, presence list or clock. */
@@ -93,8 +95,8 @@ export class SharedMapsLayer {
     const shared = this.#getState(peer)
     if (kind === 'count') return this.#increment(peer, shared, random.below(100))
     if (kind === 'track') {
-      const name = String(++this.#ids)
-      this.#presences.recordTrack(peer, `${peer.name} ${name}`)
+      const name = String(++this.#lastId)
+      this.#presenceCheck.recordTrack(peer, `${peer.name} ${name}`)
       return peer.withGossip(() => void shared.untracks.push(shared.tracked.track('list', name, new Uint8Array(0))))
     }
     if (kind === 'untrack') {
@@ -104,7 +106,7 @@ export class SharedMapsLayer {
     }
     const key = this.#keys[random.below(this.#keys.length)] as string
     const { table } = shared
-    const id = ++this.#ids
+    const id = ++this.#lastId
     const bytes = random.below(100)
     const ttlMs = kind === 'lease' ? 1 + random.below(8_000) : undefined
     peer.withGossip((_, nowMs) => {
@@ -113,20 +115,20 @@ export class SharedMapsLayer {
     })
     const deadlineMs = cluster.nowMs + (ttlMs ?? Infinity)
     const stamp = getTimestamp(table, key)
-    this.#check.recordWrite(peer, { key, id, isDeletion: kind === 'remove', stamp, bytes, deadlineMs })
+    this.#mapsCheck.recordWrite(peer, { key, id, isDeletion: kind === 'remove', stamp, bytes, deadlineMs })
   }
 
   #increment(peer: BarePeer, shared: SharedState, amount: number): void {
     const key = `${peer.name} ${peer.epoch}`
-    const sum = (this.#added.get(key) ?? 0) + amount
-    this.#added.set(key, sum)
+    const sum = (this.#totalsByShare.get(key) ?? 0) + amount
+    this.#totalsByShare.set(key, sum)
     peer.withGossip((_, nowMs) => write(shared, shared.shares, key, encodeRecord(sum, 0), undefined, nowMs))
-    this.#counters.added(peer, key, amount)
+    this.#countersCheck.recordAddition(peer, key, amount)
   }
 
   /** Returns a peer's view of the counter, as one share per incarnation. */
   #readShares(observer: ObservedPeer): ReadonlyMap<string, number> | undefined {
-    const shared = this.#shared.get(observer)
+    const shared = this.#stateByPeer.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return new Map()
     const { gossip, shares } = shared
     if (gossip.view.incarnation === 0) return undefined
@@ -162,11 +164,13 @@ export class SharedMapsLayer {
     )
     const listed = new Set(up.map((peer) => [...this.#getState(peer).listed].toSorted().join(', ')))
     const tracked = up.reduce((sum, peer) => sum + this.#getState(peer).untracks.length, 0)
-    const own = up.map((peer) => `${peer.name} ${peer.epoch}`).filter((key) => this.#added.has(key))
+    const own = up.map((peer) => `${peer.name} ${peer.epoch}`).filter((key) => this.#totalsByShare.has(key))
     const [shares = ''] = counted
     return [
       ...(counted.size > 1 ? [`counters differ: ${[...counted].join(' | ')}`] : []),
-      ...own.filter((key) => !shares.includes(`${key}: ${this.#added.get(key)}`)).map((key) => `${key} has lost some`),
+      ...own
+        .filter((key) => !shares.includes(`${key}: ${this.#totalsByShare.get(key)}`))
+        .map((key) => `${key} has lost some`),
       ...(listed.size > 1 ? [`presence lists differ: ${[...listed].join(' | ')}`] : []),
       ...up
         .filter((peer) => this.#getState(peer).listed.size !== tracked)
@@ -194,7 +198,7 @@ export class SharedMapsLayer {
   }
 
   #read(observer: ObservedPeer, key: string): MapReading | undefined {
-    const shared = this.#shared.get(observer)
+    const shared = this.#stateByPeer.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return { id: undefined, stamp: 0 }
     const { gossip, table } = shared
     if (gossip.view.incarnation === 0) return undefined
@@ -203,7 +207,7 @@ export class SharedMapsLayer {
   }
 
   #getState(peer: BarePeer): SharedState {
-    const known = this.#shared.get(peer)
+    const known = this.#stateByPeer.get(peer)
     if (known !== undefined && known.epoch === peer.epoch) return known
     const { time } = this.#cluster.world
     const { gossip } = peer
@@ -212,7 +216,7 @@ export class SharedMapsLayer {
     const report =
       (change: 'join' | 'leave') =>
       (name: string, entry: PresenceEntry): void => {
-        this.#presences.recordChange(peer, change, `${entry.peer} ${name}`)
+        this.#presenceCheck.recordChange(peer, change, `${entry.peer} ${name}`)
         if (change === 'join') listed.add(`${entry.peer} ${name}`)
         else listed.delete(`${entry.peer} ${name}`)
       }
@@ -229,7 +233,7 @@ export class SharedMapsLayer {
         gossip,
         now: () => this.#cluster.nowMs,
         name: () => gossip.view.name,
-        wrote: () => {},
+        onLocalWrite: () => {},
         after: (ms, run) => {
           let isCancelled = false
           time.after(ms * 1_000, {
@@ -239,11 +243,11 @@ export class SharedMapsLayer {
           })
           return () => void (isCancelled = true)
         },
-        list: () => list as unknown as Presence,
+        getList: () => list as unknown as Presence,
         decode: () => undefined,
       }),
     }
-    this.#shared.set(peer, shared)
+    this.#stateByPeer.set(peer, shared)
     return shared
   }
 }

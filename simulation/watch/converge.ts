@@ -22,12 +22,12 @@ export class ConvergeRecorder implements Recorder {
   /** The updates that are still propagating, by key. */
   readonly #inFlight = new Map<string, RecordedUpdate>()
   #slowest: RecordedUpdate | undefined
-  #count = 0
+  #updateCount = 0
 
   cue(cue: Cue): void {
     if (cue.kind !== 'set') return
-    this.#close((update) => update.isOver)
-    this.#inFlight.set(cue.key, new RecordedUpdate(cue, ++this.#count))
+    this.#finishUpdates((update) => update.isOver)
+    this.#inFlight.set(cue.key, new RecordedUpdate(cue, ++this.#updateCount))
     cue.world.tap ??= new Wiretap(cue.world, {
       sent: (message) => this.#inFlight.forEach((update) => update.sent(message)),
       lost: (message) => this.#inFlight.forEach((update) => update.lost(message)),
@@ -39,11 +39,11 @@ export class ConvergeRecorder implements Recorder {
   }
 
   finish(): Episode {
-    this.#close(() => true)
-    return (this.#slowest as RecordedUpdate).episode(this.#count)
+    this.#finishUpdates(() => true)
+    return (this.#slowest as RecordedUpdate).episode(this.#updateCount)
   }
 
-  #close(isOver: (update: RecordedUpdate) => boolean): void {
+  #finishUpdates(isOver: (update: RecordedUpdate) => boolean): void {
     for (const [key, update] of this.#inFlight) {
       if (!isOver(update)) continue
       this.#inFlight.delete(key)
@@ -75,13 +75,13 @@ interface Repair {
  */
 class RecordedUpdate {
   readonly #cue: Cue & { kind: 'set' }
-  readonly #number: number
+  readonly #updateNumber: number
   readonly #builder: EpisodeBuilder
   readonly #value: Buffer
   /** The ID of the writer's log. `#version` is the update's version in that log. */
   readonly #logId: number
   readonly #version: number
-  readonly #lacking: Set<number>
+  readonly #peersWithoutValue: Set<number>
   /** All of the broadcast's messages. `#lost` and `#arrived` are subsets of these. */
   readonly #sent: TappedMessage[] = []
   readonly #lost: TappedMessage[] = []
@@ -97,21 +97,21 @@ class RecordedUpdate {
   constructor(cue: Cue & { kind: 'set' }, number: number) {
     const { origin, peers, value } = cue
     this.#cue = cue
-    this.#number = number
+    this.#updateNumber = number
     this.#builder = new EpisodeBuilder(cue)
     this.#value = Buffer.from(value)
     this.#logId = getIdentity(origin.name, origin.gossip.view.incarnation).id
     this.#version = (origin.view(origin.name)?.maxVersion ?? 0) + 1
-    this.#lacking = new Set(peers.filter((peer) => peer !== origin).map(({ index }) => index))
-    this.#builder.change(origin.index, states.origin)
+    this.#peersWithoutValue = new Set(peers.filter((peer) => peer !== origin).map(({ index }) => index))
+    this.#builder.setState(origin.index, states.origin)
   }
 
   get tookMs(): number {
-    return this.#lacking.size > 0 ? Infinity : this.#builder.lastChangeMs - this.#builder.startMs
+    return this.#peersWithoutValue.size > 0 ? Infinity : this.#builder.lastChangeMs - this.#builder.startMs
   }
 
   get isOver(): boolean {
-    return this.#lacking.size === 0 && this.#isBroadcastOver
+    return this.#peersWithoutValue.size === 0 && this.#isBroadcastOver
   }
 
   get #isBroadcastOver(): boolean {
@@ -125,31 +125,31 @@ class RecordedUpdate {
   }
 
   lost(message: TappedMessage): void {
-    if (this.#isForRepair(message)) this.#repairLossesMs.push(message.sentMs)
+    if (this.#isRepairMessage(message)) this.#repairLossesMs.push(message.sentMs)
     if (!this.#isInBroadcast(message)) return
     this.#lost.push(message)
     this.#broadcastEndMs = this.#builder.nowMs
-    this.#builder.draw(message, 'bad')
-    if (this.#lacking.has(message.to)) this.#builder.change(message.to, states.lost)
+    this.#builder.drawMessage(message, 'bad')
+    if (this.#peersWithoutValue.has(message.to)) this.#builder.setState(message.to, states.lost)
   }
 
   delivered(message: TappedMessage): void {
-    if (message.kind === 'heartbeat' && this.#lacking.has(message.to)) this.#recordHint(message)
+    if (message.kind === 'heartbeat' && this.#peersWithoutValue.has(message.to)) this.#recordHint(message)
     if (!this.#isInBroadcast(message)) return
     this.#arrived.push(message)
     this.#broadcastEndMs = this.#builder.nowMs
-    this.#builder.draw(message, 'good')
+    this.#builder.drawMessage(message, 'good')
   }
 
   reached(peer: number, carrier: TappedMessage | undefined): void {
-    if (!this.#lacking.delete(peer)) return
+    if (!this.#peersWithoutValue.delete(peer)) return
     this.#reachedMs.push(this.#builder.nowMs)
-    this.#builder.change(peer, carrier?.kind === 'delta' ? states.repaired : states.broadcast)
+    this.#builder.setState(peer, carrier?.kind === 'delta' ? states.repaired : states.broadcast)
     if (carrier?.kind !== 'delta') return
     const exchange: TappedMessage[] = []
     for (let step: TappedMessage | undefined = carrier; step !== undefined; step = step.inResponseTo)
       exchange.unshift(step)
-    for (const message of exchange) this.#builder.draw(message, 'warn')
+    for (const message of exchange) this.#builder.drawMessage(message, 'warn')
     if (!this.#containsValue(carrier)) return
     const [first = carrier] = exchange
     const hint = this.#hints.get(`${peer} ${carrier.from}`)
@@ -160,17 +160,18 @@ class RecordedUpdate {
 
   #recordHint(heartbeat: TappedMessage): void {
     const { origin, peers } = this.#cue
-    const listedVersion = readListedVersion(heartbeat.bytes, this.#logId)
+    const listedVersion = readAdvertisedVersion(heartbeat.bytes, this.#logId)
     if (listedVersion < this.#version) return
     const heldVersion = peers[heartbeat.to]?.view(origin.name)?.maxVersion ?? 0
     this.#hints.set(`${heartbeat.to} ${heartbeat.from}`, { heartbeat, listedVersion, heldVersion })
   }
 
-  #isForRepair(message: TappedMessage): boolean {
+  #isRepairMessage(message: TappedMessage): boolean {
     const { kind, from, to, bytes } = message
-    if (kind === 'heartbeat') return this.#lacking.has(to) && readListedVersion(bytes, this.#logId) >= this.#version
-    const isRequest = this.#lacking.has(from) && this.#hints.has(`${from} ${to}`)
-    return kind === 'delta' && (isRequest || (this.#lacking.has(to) && this.#containsValue(message)))
+    if (kind === 'heartbeat')
+      return this.#peersWithoutValue.has(to) && readAdvertisedVersion(bytes, this.#logId) >= this.#version
+    const isRequest = this.#peersWithoutValue.has(from) && this.#hints.has(`${from} ${to}`)
+    return kind === 'delta' && (isRequest || (this.#peersWithoutValue.has(to) && this.#containsValue(message)))
   }
 
   #isInBroadcast(message: TappedMessage): boolean {
@@ -186,13 +187,13 @@ class RecordedUpdate {
   episode(updates: number): Episode {
     const builder = this.#builder
     this.#describeBroadcast()
-    const repair = this.#clearestRepair()
+    const repair = this.#pickRepairToExplain()
     if (repair !== undefined) this.#describeRepair(repair)
     const [broadcast, repaired] = [builder.count(states.broadcast), builder.count(states.repaired)]
-    const who = this.#lacking.size === 0 ? 'All' : `Only ${this.#reachedMs.length}`
+    const who = this.#peersWithoutValue.size === 0 ? 'All' : `Only ${this.#reachedMs.length}`
     if (who === 'All' && repaired === 0) builder.conclude('All have it by broadcast. To see a repair, raise --loss.')
     else builder.conclude(`${who} have it: ${broadcast} by broadcast, ${repaired} by anti-entropy.`)
-    const part = `update ${this.#number} of ${updates}${updates > 1 ? ', the slowest' : ''}`
+    const part = `update ${this.#updateNumber} of ${updates}${updates > 1 ? ', the slowest' : ''}`
     return builder.episode(part, states, states.waiting)
   }
 
@@ -200,7 +201,7 @@ class RecordedUpdate {
    * Picks the repair to explain, preferring the typical case: datagrams are lost, and after the broadcast a heartbeat
    * triggers a request.
    */
-  #clearestRepair(): Repair | undefined {
+  #pickRepairToExplain(): Repair | undefined {
     const usual = this.#repairs.filter(({ hint, exchange }) => hint !== undefined && exchange[0]?.kind === 'delta')
     const late = usual.filter(({ hint }) => (hint?.heartbeat.sentMs ?? 0) >= this.#broadcastEndMs)
     const [candidates = []] = [late, usual, this.#repairs].filter(({ length }) => length > 0)
@@ -248,7 +249,7 @@ class RecordedUpdate {
       why = 'it must first get the earlier entries'
     }
     builder.addCaption('missed', `Peer ${peer} lacks it: ${why}.`, [peer], missedMs)
-    for (const message of lost) builder.draw(message, 'bad', 'lost')
+    for (const message of lost) builder.drawMessage(message, 'bad', 'lost')
     if (hint !== undefined) {
       const { heartbeat, listedVersion, heldVersion } = hint
       const lists = `Peer ${heartbeat.from}'s heartbeat lists ${index}'s log at version ${listedVersion}`
@@ -259,7 +260,7 @@ class RecordedUpdate {
       builder.captionMessage(`step ${i}`, this.#describe(message, last), message, 'warn', label)
     }
     const repairedMs = last.arrivedMs as number
-    const left = this.#lacking.size + this.#reachedMs.filter((ms) => ms > repairedMs).length
+    const left = this.#peersWithoutValue.size + this.#reachedMs.filter((ms) => ms > repairedMs).length
     if (left === 0) return
     const setbacks = this.#repairLossesMs.filter((ms) => ms > repairedMs).length
     const others = left === 1 ? 'The last peer waits longer' : 'The others wait longer'
@@ -282,7 +283,7 @@ class RecordedUpdate {
 }
 
 /** Returns the version that a heartbeat lists for a log, or 0 if the log isn't listed. */
-function readListedVersion(heartbeat: Uint8Array, log: number): number {
+function readAdvertisedVersion(heartbeat: Uint8Array, log: number): number {
   const reader = new Reader(heartbeat)
   readHeader(reader, clusterTag(defaultConfig.cluster))
   // Skip the echo flag and the summary.

@@ -23,17 +23,17 @@ const risingPhi = 0.6
 /** Records the first crash in the `crash` scenario. */
 export class CrashRecorder implements Recorder {
   readonly title = 'How a dead peer is detected'
-  #first: RecordedCrash | undefined
-  #count = 0
+  #firstCrash: RecordedCrash | undefined
+  #crashCount = 0
 
   cue(cue: Cue): void {
     if (cue.kind !== 'crash') return
-    this.#count++
-    this.#first ??= new RecordedCrash(cue)
+    this.#crashCount++
+    this.#firstCrash ??= new RecordedCrash(cue)
   }
 
   finish(): Episode {
-    return (this.#first as RecordedCrash).episode(this.#count)
+    return (this.#firstCrash as RecordedCrash).episode(this.#crashCount)
   }
 }
 
@@ -50,7 +50,7 @@ class RecordedCrash {
     const builder = new EpisodeBuilder(cue)
     this.#cue = cue
     this.#builder = builder
-    builder.change(victim.index, states.victim)
+    builder.setState(victim.index, states.victim)
     for (const observer of observersOf(victim, peers)) {
       const gauge = { peer: observer.index, label: `phi at peer ${observer.index}`, max: defaultConfig.phiThreshold }
       this.#observers.set(observer, builder.gauge({ ...gauge, decimals: 1 }))
@@ -99,7 +99,7 @@ class RecordedCrash {
     const isDead = notice.kind === 'peer:stop'
     if (!isDead && notice.kind !== 'suspected') return
     if (carrier !== undefined) {
-      builder.draw(carrier, isDead ? 'good' : 'warn')
+      builder.drawMessage(carrier, isDead ? 'good' : 'warn')
       const text = `A ${messageLabel(carrier)} from peer ${carrier.from} spreads the ${isDead ? 'death' : 'suspicion'}.`
       builder.addCaption(`spread ${notice.kind}`, text, [carrier.from], carrier.sentMs)
     } else if (isDead) this.#onDeclaredDead(peer)
@@ -133,7 +133,10 @@ class RecordedCrash {
   #updateCell(peer: BarePeer): void {
     const state = peer.view(this.#cue.victim.name)?.state
     const trusting = this.#observers.has(peer) ? states.observer : states.unaware
-    this.#builder.change(peer.index, state === 'dead' ? states.knows : state === 'suspect' ? states.suspects : trusting)
+    this.#builder.setState(
+      peer.index,
+      state === 'dead' ? states.knows : state === 'suspect' ? states.suspects : trusting,
+    )
   }
 
   #phiAt(observer: BarePeer): number {

@@ -18,7 +18,7 @@ export interface Recorder {
 export class EpisodeBuilder {
   readonly startMs: number
   readonly #world: World
-  readonly #peers: number
+  readonly #peerCount: number
   readonly #changes: StateChange[] = []
   readonly #states = new Map<number, CellState>()
   readonly #captions = new Map<string, Caption>()
@@ -27,7 +27,7 @@ export class EpisodeBuilder {
 
   constructor({ world, peers }: Cue) {
     this.#world = world
-    this.#peers = peers.length
+    this.#peerCount = peers.length
     this.startMs = world.time.nowMs
   }
 
@@ -50,7 +50,7 @@ export class EpisodeBuilder {
     return [...this.#states.values()].filter((each) => each === state).length
   }
 
-  change(peer: number, state: CellState): void {
+  setState(peer: number, state: CellState): void {
     if (this.#states.get(peer) === state) return
     this.#states.set(peer, state)
     this.#changes.push({ atMs: this.nowMs - this.startMs, peer, state })
@@ -65,7 +65,7 @@ export class EpisodeBuilder {
 
   /** Adds a caption about a message, starting when it was sent, and draws the message with a label. */
   captionMessage(topic: string, text: string, message: TappedMessage, tone: Tone, label = messageLabel(message)): void {
-    if (this.addCaption(topic, text, [message.from, message.to], message.sentMs)) this.draw(message, tone, label)
+    if (this.addCaption(topic, text, [message.from, message.to], message.sentMs)) this.drawMessage(message, tone, label)
   }
 
   /** Adds the last caption, after all changes and all other captions. */
@@ -75,7 +75,7 @@ export class EpisodeBuilder {
     this.#captions.set('end', { atMs, text, about: [] })
   }
 
-  draw({ from, to, sentMs, arrivedMs }: TappedMessage, tone: Tone, label?: string): void {
+  drawMessage({ from, to, sentMs, arrivedMs }: TappedMessage, tone: Tone, label?: string): void {
     const arrived = arrivedMs === undefined ? undefined : arrivedMs - this.startMs
     this.#arrows.push({ from, to, sentMs: sentMs - this.startMs, arrivedMs: arrived, tone, label })
   }
@@ -95,7 +95,7 @@ export class EpisodeBuilder {
   episode(part: string, states: Readonly<Record<string, CellState>>, initial: CellState): Episode {
     return {
       part,
-      groups: [Array.from({ length: this.#peers }, (_, index) => index)],
+      groups: [Array.from({ length: this.#peerCount }, (_, index) => index)],
       states: Object.values(states),
       initial,
       changes: this.#changes,

@@ -13,18 +13,18 @@ const states = {
 /** Records the first join in the `join` scenario. */
 export class JoinRecorder implements Recorder {
   readonly title = 'How a new peer joins'
-  #first: RecordedJoin | undefined
-  #count = 0
+  #firstJoin: RecordedJoin | undefined
+  #joinCount = 0
 
   cue(cue: Cue): void {
     if (cue.kind !== 'join') return
-    this.#count++
-    if (this.#first === undefined) this.#first = new RecordedJoin(cue)
+    this.#joinCount++
+    if (this.#firstJoin === undefined) this.#firstJoin = new RecordedJoin(cue)
     else cue.world.tap = undefined
   }
 
   finish(): Episode {
-    return (this.#first as RecordedJoin).episode(this.#count)
+    return (this.#firstJoin as RecordedJoin).episode(this.#joinCount)
   }
 }
 
@@ -32,9 +32,9 @@ export class JoinRecorder implements Recorder {
 class RecordedJoin {
   readonly #cue: Cue & { kind: 'join' }
   readonly #builder: EpisodeBuilder
-  readonly #recordKeys: (keys: number) => void
-  readonly #others: number
-  #keys = 0
+  readonly #recordKeyCount: (keys: number) => void
+  readonly #otherPeerCount: number
+  #receivedKeyCount = 0
   /** The messages that delivered keys to the joining peer. */
   readonly #keyMessages = new Set<TappedMessage>()
 
@@ -43,11 +43,11 @@ class RecordedJoin {
     const builder = new EpisodeBuilder(cue)
     this.#cue = cue
     this.#builder = builder
-    this.#others = cue.peers.length - 1
-    builder.change(index, states.newcomer)
+    this.#otherPeerCount = cue.peers.length - 1
+    builder.setState(index, states.newcomer)
     builder.addCaption('start', `Peer ${index} starts. It knows only the addresses of its seeds.`, [index])
-    const members = builder.gauge({ peer: index, label: 'its members', max: this.#others, decimals: 0 })
-    this.#recordKeys = builder.gauge({ peer: index, label: 'its keys', max: cue.keys, decimals: 0 })
+    const members = builder.gauge({ peer: index, label: 'its members', max: this.#otherPeerCount, decimals: 0 })
+    this.#recordKeyCount = builder.gauge({ peer: index, label: 'its keys', max: cue.keys, decimals: 0 })
     let known = 0
     cue.world.tap = new Wiretap(cue.world, {
       delivered: (message) => {
@@ -72,21 +72,21 @@ class RecordedJoin {
   episode(joins: number): Episode {
     const builder = this.#builder
     const [broadcast, exchange] = [builder.count(states.broadcast), builder.count(states.exchange)]
-    const who = broadcast + exchange === this.#others ? 'All' : 'Not all'
+    const who = broadcast + exchange === this.#otherPeerCount ? 'All' : 'Not all'
     builder.conclude(`${who} know the new peer: ${broadcast} by broadcast, ${exchange} by anti-entropy.`)
     return builder.episode(`join 1 of ${joins}`, states, states.unaware)
   }
 
   #onKeyCopied(carrier: TappedMessage | undefined): void {
     const { keys, joiner } = this.#cue
-    this.#recordKeys(++this.#keys)
+    this.#recordKeyCount(++this.#receivedKeyCount)
     if (carrier !== undefined && !this.#keyMessages.has(carrier)) {
       this.#keyMessages.add(carrier)
-      this.#builder.draw(carrier, 'warn')
+      this.#builder.drawMessage(carrier, 'warn')
       const text = `Peer ${carrier.from} sends it the logs that it lacks, in ${messageLabel(carrier)}s.`
       this.#builder.captionMessage('copy', text, carrier, 'warn')
     }
-    if (this.#keys !== keys) return
+    if (this.#receivedKeyCount !== keys) return
     const messages = formatCount(this.#keyMessages.size, 'message')
     const text = `Peer ${joiner.index} has all ${formatCount(keys, 'key')}, from ${messages}.`
     this.#builder.addCaption('complete', text, [joiner.index])
@@ -96,9 +96,9 @@ class RecordedJoin {
     const builder = this.#builder
     if (builder.stateOf(peer) !== undefined) return
     const isBroadcast = carrier?.kind === 'news'
-    builder.change(peer, isBroadcast ? states.broadcast : states.exchange)
+    builder.setState(peer, isBroadcast ? states.broadcast : states.exchange)
     if (carrier === undefined) return
-    builder.draw(carrier, isBroadcast ? 'good' : 'warn')
+    builder.drawMessage(carrier, isBroadcast ? 'good' : 'warn')
     const { from, sentMs } = carrier
     if (isBroadcast)
       builder.addCaption('broadcast', `Peer ${from} announces the new peer by broadcast.`, [from], sentMs)

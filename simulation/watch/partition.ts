@@ -47,18 +47,18 @@ class RecordedPartition {
   readonly #groups: readonly (readonly number[])[]
   /** Each peer's view of the other side, by peer index. */
   readonly #views: OtherSideView[] = []
-  readonly #indices = new Map<string, number>()
+  readonly #indexByName = new Map<string, number>()
   /** Number of (observer, peer) pairs across the partition in which the observer considers the peer dead. */
   #deadPairs = 0
   #keysPerPeer = 0
   #wroteMs: number | undefined
   #healedMs: number | undefined
   /** Number of datagrams that the partition dropped after both sides had detected it. */
-  #attempts = 0
-  #firstAttemptMs: number | undefined
-  #drawnMs = -Infinity
+  #droppedDatagrams = 0
+  #firstDropMs: number | undefined
+  #lastDrawnMs = -Infinity
   /** Number of keys copied from the other side, by the kind of message that delivered them. */
-  readonly #copies = { delta: 0, news: 0 }
+  readonly #copiedKeyCounts = { delta: 0, news: 0 }
 
   constructor(cue: Cue & { kind: 'cut' }) {
     const { sides, peers, world } = cue
@@ -73,7 +73,7 @@ class RecordedPartition {
           dead: 0,
           keys: 0,
         }
-        this.#indices.set(name, index)
+        this.#indexByName.set(name, index)
       }
     }
     const [one, other] = sides.map(({ length }) => formatCount(length, 'peer'))
@@ -95,9 +95,9 @@ class RecordedPartition {
 
   heal(): void {
     this.#healedMs = this.#builder.nowMs
-    if (this.#firstAttemptMs !== undefined) {
-      const text = `Both sides keep trying the other. The cut drops ${formatCount(this.#attempts, 'datagram')}.`
-      this.#builder.addCaption('attempts', text, [], this.#firstAttemptMs)
+    if (this.#firstDropMs !== undefined) {
+      const text = `Both sides keep trying the other. The cut drops ${formatCount(this.#droppedDatagrams, 'datagram')}.`
+      this.#builder.addCaption('attempts', text, [], this.#firstDropMs)
     }
     this.#builder.addCaption('heal', 'The network heals. No peer knows that yet.')
   }
@@ -105,7 +105,9 @@ class RecordedPartition {
   episode(): Episode {
     const builder = this.#builder
     const behind = [...this.#views.keys()].filter((index) => builder.stateOf(index) !== states.alive).length
-    const [delta, news] = [this.#copies.delta, this.#copies.news].map((count) => count.toLocaleString('en'))
+    const [delta, news] = [this.#copiedKeyCounts.delta, this.#copiedKeyCounts.news].map((count) =>
+      count.toLocaleString('en'),
+    )
     if (behind > 0) builder.conclude(`Still not in sync: ${formatCount(behind, 'peer')}.`)
     else builder.conclude(`All agree. Keys copied: ${delta} by anti-entropy, ${news} by broadcast.`)
     const episode = builder.episode("each peer's view of the other side", states, states.alive)
@@ -113,19 +115,24 @@ class RecordedPartition {
   }
 
   #onLost(message: TappedMessage): void {
-    if (this.#wroteMs === undefined || this.#healedMs !== undefined || !this.#crosses(message.from, message.to)) return
-    this.#attempts++
-    this.#firstAttemptMs ??= message.sentMs
-    if (message.sentMs < this.#drawnMs + drawIntervalMs) return
-    this.#drawnMs = message.sentMs
-    this.#builder.draw(message, 'bad')
+    if (
+      this.#wroteMs === undefined ||
+      this.#healedMs !== undefined ||
+      !this.#areOnOppositeSides(message.from, message.to)
+    )
+      return
+    this.#droppedDatagrams++
+    this.#firstDropMs ??= message.sentMs
+    if (message.sentMs < this.#lastDrawnMs + drawIntervalMs) return
+    this.#lastDrawnMs = message.sentMs
+    this.#builder.drawMessage(message, 'bad')
   }
 
   #onNotice(index: number, notice: Notice, carrier: TappedMessage | undefined): void {
     if (!('peer' in notice)) return
     const builder = this.#builder
-    const other = this.#indices.get(notice.peer) as number
-    if (!this.#crosses(index, other)) return
+    const other = this.#indexByName.get(notice.peer) as number
+    if (!this.#areOnOppositeSides(index, other)) return
     const view = this.#views[index] as OtherSideView
     if (notice.kind === 'suspected') {
       view.suspects.add(notice.peer)
@@ -150,7 +157,7 @@ class RecordedPartition {
     const before = builder.stateOf(index)
     this.#updateCell(index)
     if (carrier !== undefined && this.#healedMs !== undefined && builder.stateOf(index) !== before) {
-      builder.draw(carrier, carrier.kind === 'delta' ? 'warn' : 'info')
+      builder.drawMessage(carrier, carrier.kind === 'delta' ? 'warn' : 'info')
     }
   }
 
@@ -160,7 +167,7 @@ class RecordedPartition {
       const label = messageLabel(carrier)
       const text = `Peer ${carrier.from}'s ${label} gets through: peer ${index} sees that ${other} is alive.`
       if (this.#builder.addCaption('revived', text, [index, other]))
-        this.#builder.draw(carrier, 'info', messageLabel(carrier))
+        this.#builder.drawMessage(carrier, 'info', messageLabel(carrier))
     }
     if (this.#deadPairs === 0)
       this.#builder.addCaption('together', "Newer heartbeats have revived all dead peers, in every peer's view.")
@@ -168,13 +175,13 @@ class RecordedPartition {
 
   #onKeyCopied(carrier: TappedMessage | undefined): void {
     if (carrier?.kind !== 'delta' && carrier?.kind !== 'news') return
-    if (++this.#copies[carrier.kind] > 1 || carrier.kind === 'news') return
+    if (++this.#copiedKeyCounts[carrier.kind] > 1 || carrier.kind === 'news') return
     const text = `Anti-entropy: peer ${carrier.from}'s delta brings peer ${carrier.to} keys that it missed.`
     this.#builder.addCaption('copied', text, [carrier.from, carrier.to])
-    this.#builder.draw(carrier, 'warn', 'delta')
+    this.#builder.drawMessage(carrier, 'warn', 'delta')
   }
 
-  #crosses(one: number, other: number): boolean {
+  #areOnOppositeSides(one: number, other: number): boolean {
     return this.#views[one]?.side !== this.#views[other]?.side
   }
 
@@ -183,6 +190,6 @@ class RecordedPartition {
     let state: CellState = keys < otherSideSize * this.#keysPerPeer ? states.behind : states.alive
     if (dead > 0) state = dead === otherSideSize ? states.all : states.some
     else if (suspects.size > 0) state = states.suspects
-    this.#builder.change(index, state)
+    this.#builder.setState(index, state)
   }
 }

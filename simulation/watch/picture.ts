@@ -54,7 +54,7 @@ class FilmRenderer {
   readonly #positions: Point[] = []
   readonly #cellRadius: number
   /** The x coordinate of the line that marks a partition. */
-  readonly #cutX: number
+  readonly #partitionX: number
 
   constructor(film: Film) {
     this.#film = film
@@ -65,7 +65,7 @@ class FilmRenderer {
     for (const [i, peer] of peers.entries()) this.#positions[peer] = places[i] as Point
     if (film.groups.length === 1) this.#spreadLabeledPeers()
     const first = film.groups[0]?.length ?? 0
-    this.#cutX = ((places[first - 1]?.[0] ?? 0) + (places[first]?.[0] ?? 0)) / 2
+    this.#partitionX = ((places[first - 1]?.[0] ?? 0) + (places[first]?.[0] ?? 0)) / 2
     const room = peers.length <= maxPeersOnRim ? (Math.PI * radius) / peers.length : radius / Math.sqrt(peers.length)
     this.#cellRadius = Math.min(12.5, room * (peers.length <= maxPeersOnRim ? 0.85 : 0.62))
   }
@@ -73,13 +73,13 @@ class FilmRenderer {
   toString(): string {
     const { title, subtitle, captions, states } = this.#film
     const body = [
-      this.#cut(),
-      this.#arrows(),
-      this.#cells(),
-      this.#labeledArrows(),
-      this.#numbers(),
-      this.#captions(),
-      this.#readings(),
+      this.#drawPartitionLine(),
+      this.#drawArrows(),
+      this.#drawPeers(),
+      this.#drawLabeledArrows(),
+      this.#drawPeerNumbers(),
+      this.#drawCaptions(),
+      this.#drawClockAndGauges(),
     ]
     return [
       `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"` +
@@ -87,12 +87,12 @@ class FilmRenderer {
       `<title>${escapeXML(title)}</title>`,
       `<desc>${escapeXML(captions.map(({ text }) => text).join(' '))}</desc>`,
       `<style>${style}\n${this.#timeline.toString()}</style>`,
-      `<defs>${states.map((state, i) => `<g id="s${i}">${shapeOf(state, this.#cellRadius)}</g>`).join('')}</defs>`,
+      `<defs>${states.map((state, i) => `<g id="s${i}">${drawGlyph(state, this.#cellRadius)}</g>`).join('')}</defs>`,
       `<rect class="card" x=".5" y=".5" width="${width - 1}" height="${height - 1}" rx="10"/>`,
       `<text class="ink" x="20" y="31" font-size="18" font-weight="600">${escapeXML(title)}</text>`,
       `<text class="soft" x="20" y="50">A simulated run: ${escapeXML(subtitle)}</text>`,
       ...body.flat(),
-      ...this.#legend(),
+      ...this.#drawLegend(),
       '</svg>\n',
     ].join('\n')
   }
@@ -117,36 +117,39 @@ class FilmRenderer {
     }
   }
 
-  #cut(): string[] {
+  #drawPartitionLine(): string[] {
     const { healedMs } = this.#film
     if (healedMs === undefined) return []
-    const line = `d="M${roundToTenth(this.#cutX)} ${centerY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
+    const line = `d="M${roundToTenth(this.#partitionX)} ${centerY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
     const shown = this.#timeline.showBetween(0, this.#timing.realAt(healedMs))
     return [`<path ${line} stroke="${colors.dim}"/>`, `<path ${line} stroke="${colors.bad}" stroke-width="3"${shown}/>`]
   }
 
   /** Draws lines that grow while their messages are in transit, and then fade. */
-  #arrows(): string[] {
+  #drawArrows(): string[] {
     const all = this.#film.arrows.filter(({ label }) => label === undefined)
     const every = Math.ceil(all.length / maxArrows)
     const lines = all.flatMap((arrow, i) => {
       if (i % every !== 0) return []
       const [start, end] = this.#endpoints(arrow)
-      return this.#line(arrow, `M${pointText(start)}L${pointText(end)}${arrow.arrivedMs === undefined ? cross : ''}`)
+      return this.#drawLine(
+        arrow,
+        `M${formatPoint(start)}L${formatPoint(end)}${arrow.arrivedMs === undefined ? cross : ''}`,
+      )
     })
     return [`<g ${lineStyle} stroke-width="1.2">`, ...lines, '</g>']
   }
 
   /** Draws the messages that the captions refer to. These arrows are labeled, and don't fade. */
-  #labeledArrows(): string[] {
+  #drawLabeledArrows(): string[] {
     const named = this.#film.arrows.filter(({ label }) => label !== undefined)
     const lines: string[] = []
     const labels: string[] = []
     for (const [i, arrow] of named.entries()) {
       // Each arrow between the same two peers gets a different curve, so that they don't overlap.
-      const rank = named.slice(0, i).filter((other) => pairOf(other) === pairOf(arrow)).length
-      const [path, [x, y]] = this.#curveOf(arrow, rank)
-      lines.push(this.#line(arrow, path))
+      const rank = named.slice(0, i).filter((other) => getPeerPairKey(other) === getPeerPairKey(arrow)).length
+      const [path, [x, y]] = this.#layoutLabeledArrow(arrow, rank)
+      lines.push(this.#drawLine(arrow, path))
       const place = `x="${roundToTenth(x)}" y="${roundToTenth(y + 4)}" fill="${colors[arrow.tone]}"`
       const shown = this.#timeline.showBetween(this.#timing.realAt(arrow.sentMs))
       labels.push(`<g${shown}><text class="halo" ${place}>${escapeXML(arrow.label ?? '')}</text></g>`)
@@ -158,19 +161,22 @@ class FilmRenderer {
   }
 
   /** Returns the path of a labeled arrow, and the position of its label. */
-  #curveOf(arrow: Arrow, rank: number): [path: string, label: Point] {
+  #layoutLabeledArrow(arrow: Arrow, rank: number): [path: string, label: Point] {
     const [from, to] = this.#endpoints(arrow)
     const gap = this.#cellRadius + 3
     if (arrow.arrivedMs === undefined) {
-      return [`M${pointText(pointTowards(from, to, 0, gap))}L${pointText(to)}${cross}`, [to[0], to[1] - 15]]
+      return [`M${formatPoint(pointTowards(from, to, 0, gap))}L${formatPoint(to)}${cross}`, [to[0], to[1] - 15]]
     }
-    const middle = between(from, to, 0.5)
+    const middle = interpolatePoint(from, to, 0.5)
     const control = pointTowards(middle, arrow.from < arrow.to ? to : from, Math.PI / 2, 90 * (rank - 1))
     const [start, tip] = [pointTowards(from, control, 0, gap), pointTowards(to, control, 0, gap)]
-    const [left, right] = [0.45, -0.45].map((angle) => pointText(pointTowards(tip, control, angle, 9)))
-    const path = `M${pointText(start)}Q${pointText(control)} ${pointText(tip)}L${left} ${pointText(tip)} ${right}`
+    const [left, right] = [0.45, -0.45].map((angle) => formatPoint(pointTowards(tip, control, angle, 9)))
+    const path = `M${formatPoint(start)}Q${formatPoint(control)} ${formatPoint(tip)}L${left} ${formatPoint(tip)} ${right}`
     const share = 0.5 + 0.15 * (rank - 1) * (arrow.from < arrow.to ? 1 : -1)
-    return [path, between(between(start, control, share), between(control, tip, share), share)]
+    return [
+      path,
+      interpolatePoint(interpolatePoint(start, control, share), interpolatePoint(control, tip, share), share),
+    ]
   }
 
   /**
@@ -180,11 +186,11 @@ class FilmRenderer {
   #endpoints({ from, to, arrivedMs }: Arrow): [Point, Point] {
     const [start, target] = [this.#positions[from] as Point, this.#positions[to] as Point]
     if (arrivedMs !== undefined) return [start, target]
-    const share = this.#film.healedMs === undefined ? 0.6 : (this.#cutX - start[0]) / (target[0] - start[0] || 1)
-    return [start, between(start, target, share)]
+    const share = this.#film.healedMs === undefined ? 0.6 : (this.#partitionX - start[0]) / (target[0] - start[0] || 1)
+    return [start, interpolatePoint(start, target, share)]
   }
 
-  #line({ sentMs, arrivedMs, tone, label }: Arrow, path: string): string {
+  #drawLine({ sentMs, arrivedMs, tone, label }: Arrow, path: string): string {
     const fromMs = this.#timing.realAt(sentMs)
     const untilMs = arrivedMs === undefined ? fromMs + lostDatagramMs : this.#timing.realAt(arrivedMs)
     const animation = this.#timeline.drawBetween(fromMs, untilMs, label !== undefined)
@@ -192,7 +198,7 @@ class FilmRenderer {
   }
 
   /** Draws one element for each state that a peer enters, which is shown until its next state. */
-  #cells(): string[] {
+  #drawPeers(): string[] {
     const { changes, initial, states } = this.#film
     const spans = this.#positions.map(() => [{ state: initial, fromMs: 0 }])
     for (const { peer, state, atMs } of changes) spans[peer]?.push({ state, fromMs: this.#timing.realAt(atMs) })
@@ -207,7 +213,7 @@ class FilmRenderer {
   }
 
   /** Draws all peers' numbers if they are on the rim, or otherwise only those that the captions mention. */
-  #numbers(): string[] {
+  #drawPeerNumbers(): string[] {
     const isOnRim = this.#positions.length <= maxPeersOnRim
     const named = new Set(this.#film.captions.flatMap(({ about }) => about))
     const numbers = this.#positions.flatMap((place, peer) => {
@@ -223,7 +229,7 @@ class FilmRenderer {
     return ['<g text-anchor="middle" font-size="9.5">', ...numbers, '</g>']
   }
 
-  #captions(): string[] {
+  #drawCaptions(): string[] {
     const { captions, gauges } = this.#film
     const { captionsAtMs } = this.#timing
     const step = Math.min(lineHeight, (height - 60 - captionsY - gauges.length * 20) / captions.length)
@@ -242,7 +248,7 @@ class FilmRenderer {
   }
 
   /** Draws the clock and the gauges. */
-  #readings(): string[] {
+  #drawClockAndGauges(): string[] {
     const clock = this.#drawAtEachTick((ms) => `<text x="${textX + 82}" y="92">${formatTime(ms)}</text>`)
     const gauges = this.#film.gauges.flatMap((gauge, i, { length }) => {
       const y = height - 56 - (length - 1 - i) * 20
@@ -271,11 +277,11 @@ class FilmRenderer {
     )
   }
 
-  #legend(): string[] {
+  #drawLegend(): string[] {
     let x = 28
     return this.#film.states.map((state) => {
       const label = `<text class="soft" x="13" y="4">${escapeXML(state.label)}</text>`
-      const entry = `<g transform="translate(${x} ${height - 19})">${shapeOf(state, 6.5)}${label}</g>`
+      const entry = `<g transform="translate(${x} ${height - 19})">${drawGlyph(state, 6.5)}${label}</g>`
       x += 40 + state.label.length * 6.6
       return entry
     })
@@ -292,7 +298,7 @@ function layoutPeers(peers: number): Point[] {
 }
 
 /** Draws a state's glyph as a shape, so that it doesn't depend on a font. */
-function shapeOf({ glyph, tone }: CellState, r: number): string {
+function drawGlyph({ glyph, tone }: CellState, r: number): string {
   const color = colors[tone]
   const ring = `<circle class="paper" r="8.5" stroke="${color}" stroke-width="${tone === 'dim' ? 1.2 : 2.6}"/>`
   const shapes: Readonly<Record<string, string>> = {
@@ -306,11 +312,11 @@ function shapeOf({ glyph, tone }: CellState, r: number): string {
   return `<g fill="${color}" transform="scale(${(r / 10).toFixed(2)})">${shapes[glyph] ?? ring}</g>`
 }
 
-function pairOf({ from, to, arrivedMs }: Arrow): string {
+function getPeerPairKey({ from, to, arrivedMs }: Arrow): string {
   return arrivedMs === undefined ? '' : `${Math.min(from, to)} ${Math.max(from, to)}`
 }
 
-function between([fromX, fromY]: Point, [toX, toY]: Point, share: number): Point {
+function interpolatePoint([fromX, fromY]: Point, [toX, toY]: Point, share: number): Point {
   return [fromX + (toX - fromX) * share, fromY + (toY - fromY) * share]
 }
 
@@ -320,7 +326,7 @@ function pointTowards([x, y]: Point, towards: Point, angle: number, distance: nu
   return [x + distance * Math.cos(direction), y + distance * Math.sin(direction)]
 }
 
-function pointText([x, y]: Point): string {
+function formatPoint([x, y]: Point): string {
   return `${Math.round(x)} ${Math.round(y)}`
 }
 

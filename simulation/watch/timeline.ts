@@ -21,7 +21,7 @@ export class Timeline {
    * Shows an element from `fromMs` until `untilMs`, or until the end. Returns undefined if that is too brief to see.
    */
   showBetween(fromMs: number, untilMs?: number): string | undefined {
-    const [from, until] = [percentOf(fromMs), untilMs === undefined ? undefined : percentOf(untilMs)]
+    const [from, until] = [toLoopPercent(fromMs), untilMs === undefined ? undefined : toLoopPercent(untilMs)]
     if (from === until) return undefined
     if (from === 0 && until === undefined) return ''
     const frames = `${from === 0 ? '' : '0%{opacity:0}'}${from}%{opacity:1}`
@@ -31,13 +31,13 @@ export class Timeline {
 
   /** Draws a path progressively from `fromMs` to `untilMs`. It then fades, unless `stays` is true. */
   drawBetween(fromMs: number, untilMs: number, stays: boolean): string {
-    const from = percentOf(fromMs)
-    const until = Math.max(percentOf(untilMs), percentOf(fromMs + 200))
+    const from = toLoopPercent(fromMs)
+    const until = Math.max(toLoopPercent(untilMs), toLoopPercent(fromMs + 200))
     // The dash gap is longer than the path, because otherwise a round cap would appear as a dot at its end.
     const frames = `0%,${from}%{stroke-dashoffset:1.1;opacity:1}${until}%`
     const end = stays
       ? '{stroke-dashoffset:0}'
-      : `{stroke-dashoffset:0;opacity:.8}${percentOf(untilMs + fadeMs)}%{opacity:0}`
+      : `{stroke-dashoffset:0;opacity:.8}${toLoopPercent(untilMs + fadeMs)}%{opacity:0}`
     return ` pathLength="1"${stays ? '' : ' opacity="0"'} class="d ${this.#getClassName(frames + end)}"`
   }
 
@@ -60,6 +60,6 @@ export class Timeline {
 }
 
 /** Converts a time to a percentage of the loop, in steps of 50 ms. */
-function percentOf(ms: number): number {
+function toLoopPercent(ms: number): number {
   return Math.round((ms / (playbackMs + holdMs)) * 500) / 5
 }

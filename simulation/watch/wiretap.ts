@@ -35,8 +35,8 @@ export class Wiretap implements WorldObserver {
   readonly #world: World
   readonly #listener: WiretapListener
   readonly #sentMessages = new WeakMap<Uint8Array, TappedMessage>()
-  #latest: TappedMessage | undefined
-  #latestStep = -1
+  #lastDelivered: TappedMessage | undefined
+  #lastDeliveryStep = -1
 
   constructor(world: World, listener: WiretapListener) {
     this.#world = world
@@ -61,9 +61,9 @@ export class Wiretap implements WorldObserver {
     const { nowMs, steps } = this.#world.time
     // Several receivers can share the same byte array.
     const sentMessage = this.#sentMessages.get(bytes) ?? this.#createMessage(from, to, bytes)
-    this.#latest = { ...sentMessage, to: to.index, arrivedMs: nowMs }
-    this.#latestStep = steps
-    this.#listener.delivered?.(this.#latest)
+    this.#lastDelivered = { ...sentMessage, to: to.index, arrivedMs: nowMs }
+    this.#lastDeliveryStep = steps
+    this.#listener.delivered?.(this.#lastDelivered)
   }
 
   noticed(peer: SimulatedPeer, notices: readonly Notice[]): void {
@@ -71,7 +71,7 @@ export class Wiretap implements WorldObserver {
   }
 
   #currentMessage(): TappedMessage | undefined {
-    return this.#latestStep === this.#world.time.steps ? this.#latest : undefined
+    return this.#lastDeliveryStep === this.#world.time.steps ? this.#lastDelivered : undefined
   }
 
   #createMessage(from: Machine, to: Machine, bytes: Uint8Array): TappedMessage {

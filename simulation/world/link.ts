@@ -65,10 +65,10 @@ export class Link {
    */
   #pacer: Pacer | undefined
   /** Frames that haven't been sent yet. */
-  #waiting: Uint8Array[] = []
+  #unsentFrames: Uint8Array[] = []
   /** Bytes that the other end has not received yet. */
-  #bytes = 0
-  #wasHigh = false
+  #undeliveredBytes = 0
+  #reachedHighWater = false
   #lastArrivalUs = 0
   #stalledAtUs: number | undefined
   #dialledAtUs = 0
@@ -98,17 +98,20 @@ export class Link {
    * Bytes queued in the process because the kernel buffers are full. On a throttled link, the kernel accepts far fewer.
    */
   get backlogBytes(): number {
-    return Math.max(this.#pacer?.backlogBytes ?? 0, this.#bytes - (this.#state === 'up' ? kernelBufferBytes() : 0))
+    return Math.max(
+      this.#pacer?.backlogBytes ?? 0,
+      this.#undeliveredBytes - (this.#state === 'up' ? kernelBufferBytes() : 0),
+    )
   }
 
   /** Sends a frame. Returns false if it was dropped because too many bytes are already queued. */
   send(frame: Uint8Array): boolean {
-    if (this.#bytes > 0 && this.#bytes + frame.length > maxQueuedBytes) return false
-    this.#bytes += frame.length
+    if (this.#undeliveredBytes > 0 && this.#undeliveredBytes + frame.length > maxQueuedBytes) return false
+    this.#undeliveredBytes += frame.length
     this.#pacer ??= this.#createPacerIfThrottled()
     if (this.#pacer === undefined) this.#forward(frame)
     else this.#pacer.add(frame)
-    this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
+    this.#reachedHighWater ||= this.backlogBytes >= highWaterBytes()
     return true
   }
 
@@ -116,7 +119,7 @@ export class Link {
   dial(): void {
     this.#dialledAtUs = this.#network.time.nowUs
     this.#hasDialled = true
-    this.#attempt(dialRetryMs)
+    this.#attemptConnection(dialRetryMs)
   }
 
   /** Closes this end. Unless `silent` is true, the other end is notified after all in-flight frames have arrived. */
@@ -124,7 +127,7 @@ export class Link {
     if (this.#state === 'down') return
     this.#state = 'down'
     const other = this.#remote
-    if (other === undefined || silent || this.#waiting.length > 0) this.#pacer?.clear()
+    if (other === undefined || silent || this.#unsentFrames.length > 0) this.#pacer?.clear()
     if (other === undefined || silent) return
     if (this.#pacer === undefined) this.#sendEnd(other)
     else this.#pacer.finish(() => this.#sendEnd(other))
@@ -137,7 +140,7 @@ export class Link {
     this.#pacer?.networkChanged()
     const other = this.#remote
     if (this.#hasDialled && other !== undefined && this.#network.refuses(this.owner.machine, other.owner.machine)) {
-      for (const end of [this, other]) end.#respond(this.owner.machine, () => end.#fail('closed'))
+      for (const end of [this, other]) end.#scheduleResponse(this.owner.machine, () => end.#fail('closed'))
     }
     const stalledAtUs = this.#stalledAtUs
     if (stalledAtUs === undefined || !this.#isPathOpen()) return
@@ -154,7 +157,7 @@ export class Link {
     const to = this.#remote?.owner.machine ?? this.#network.machine(this.peer)
     if (to === undefined || (from.sending === undefined && to.receiving === undefined)) return undefined
     return new Pacer(this.#network, from, to, {
-      isBlocked: () => this.#waiting.length > 0,
+      isBlocked: () => this.#unsentFrames.length > 0,
       forward: (frame) => this.#forward(frame),
       onBacklogReduced: () => this.#reportDrain(),
     })
@@ -162,9 +165,9 @@ export class Link {
 
   #forward(frame: Uint8Array): void {
     // A frame sent from the `opened` handler must not overtake those that were queued while connecting.
-    const isNext = this.#state !== 'dialling' && this.#stalledAtUs === undefined && this.#waiting.length === 0
+    const isNext = this.#state !== 'dialling' && this.#stalledAtUs === undefined && this.#unsentFrames.length === 0
     if (isNext && this.#isPathOpen()) this.#transmit(frame)
-    else this.#wait(frame)
+    else this.#queueFrame(frame)
   }
 
   #sendEnd(other: Link): void {
@@ -177,7 +180,7 @@ export class Link {
     )
   }
 
-  #attempt(retryMs: number): void {
+  #attemptConnection(retryMs: number): void {
     const { time } = this.#network
     const from = this.owner.machine
     const to = this.#network.machine(this.peer)
@@ -185,7 +188,7 @@ export class Link {
     const retry = (): void => {
       if (this.#state !== 'dialling') return
       if (time.nowUs >= this.#dialledAtUs + dialTimeoutMs * 1_000) this.#fail('unreachable')
-      else this.#attempt(retryMs * 2)
+      else this.#attemptConnection(retryMs * 2)
     }
     time.after(Math.min(retryMs * 1_000, leftUs), this.#createInputEvent(this.owner, retry))
     if (to === undefined || !this.#isPathOpen() || this.#network.chance(this.#network.conditions(from, to).loss)) return
@@ -195,22 +198,22 @@ export class Link {
       run: () => {
         if (this.#state !== 'dialling' || this.#remote !== undefined || to.isSilent || to.defers('input', syn)) return
         if (to.socket === undefined || this.#network.refuses(from, to))
-          return this.#respond(to, () => this.#fail('refused'))
+          return this.#scheduleResponse(to, () => this.#fail('refused'))
         to.beforeRun()
         const acceptor = to.socket as LinkOwner
         if (!acceptor.checkCluster(this.owner)) {
-          return this.#respond(to, () => {
+          return this.#scheduleResponse(to, () => {
             if (!this.owner.checkCluster(acceptor)) this.#fail('unreachable')
           })
         }
         this.#remote = acceptor.accept(this)
-        this.#respond(to, () => this.#open())
+        this.#scheduleResponse(to, () => this.#open())
       },
     }
     time.after(travelUs, syn)
   }
 
-  #respond(from: Machine, then: () => void): void {
+  #scheduleResponse(from: Machine, then: () => void): void {
     this.#network.time.after(this.#travelUs(from, this.owner.machine, 100), this.#createInputEvent(this.owner, then))
   }
 
@@ -231,20 +234,20 @@ export class Link {
     if (this.#state === 'down') return
     const wasDialling = this.#state === 'dialling'
     this.#state = 'down'
-    this.owner.failed(this, how, wasDialling, this.#waiting.length + (this.#pacer?.clear() ?? 0))
-    this.#waiting = []
+    this.owner.failed(this, how, wasDialling, this.#unsentFrames.length + (this.#pacer?.clear() ?? 0))
+    this.#unsentFrames = []
   }
 
   #flush(): void {
-    const frames = this.#waiting
-    this.#waiting = []
+    const frames = this.#unsentFrames
+    this.#unsentFrames = []
     this.#stalledAtUs = undefined
     for (const frame of frames) this.#transmit(frame)
     this.#pacer?.resume()
   }
 
-  #wait(frame: Uint8Array): void {
-    this.#waiting.push(frame)
+  #queueFrame(frame: Uint8Array): void {
+    this.#unsentFrames.push(frame)
     if (this.#state !== 'up' || this.#stalledAtUs !== undefined) return
     const stalledAtUs = this.#network.time.nowUs
     this.#stalledAtUs = stalledAtUs
@@ -272,12 +275,12 @@ export class Link {
     this.#lastArrivalUs = Math.max(this.#lastArrivalUs, time.nowUs + Math.ceil(travelUs))
     const arrival: ScheduledEvent = {
       run: () => {
-        if (to.isSilent || !this.#isPathOpen()) return this.#wait(frame)
-        if (other.#state === 'down') return this.#respond(to, () => this.#fail('closed'))
+        if (to.isSilent || !this.#isPathOpen()) return this.#queueFrame(frame)
+        if (other.#state === 'down') return this.#scheduleResponse(to, () => this.#fail('closed'))
         if (to.defers('input', arrival)) return
         to.beforeRun()
         other.#open()
-        this.#delivered(frame.length)
+        this.#onDelivered(frame.length)
         this.#network.delivered(from, to, 'stream', frame)
         other.owner.frameArrives(frame, this.owner.machine.name)
       },
@@ -285,14 +288,14 @@ export class Link {
     time.at(this.#lastArrivalUs, arrival)
   }
 
-  #delivered(bytes: number): void {
-    this.#bytes -= bytes
+  #onDelivered(bytes: number): void {
+    this.#undeliveredBytes -= bytes
     this.#reportDrain()
   }
 
   #reportDrain(): void {
-    if (!this.#wasHigh || this.backlogBytes >= lowWaterBytes() || this.#state === 'down') return
-    this.#wasHigh = false
+    if (!this.#reachedHighWater || this.backlogBytes >= lowWaterBytes() || this.#state === 'down') return
+    this.#reachedHighWater = false
     this.#network.time.after(
       0,
       this.#createInputEvent(this.owner, () => this.owner.drained(this)),

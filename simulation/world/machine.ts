@@ -25,10 +25,10 @@ const port = 9_000
 
 /** Returns the name of the peer on the machine with this index. */
 export function peerNameForIndex(index: number): string {
-  return `${hostOf(index)}:${port}`
+  return `${getHostForIndex(index)}:${port}`
 }
 
-function hostOf(index: number): string {
+function getHostForIndex(index: number): string {
   return `10.${(index >> 16) & 255}.${(index >> 8) & 255}.${index & 255}`
 }
 
@@ -90,7 +90,7 @@ export class Machine {
     this.#seed = seed
     this.time = time
     this.index = index
-    this.host = hostOf(index)
+    this.host = getHostForIndex(index)
     this.port = port
     this.name = peerNameForIndex(index)
   }
@@ -116,7 +116,7 @@ export class Machine {
 
   /** Powers on the machine. The returned clock is valid until the next crash or boot. */
   boot(): VirtualClock {
-    this.#nextEpoch()
+    this.#startNextEpoch()
     this.isSilent = false
     return new VirtualClock(this)
   }
@@ -128,7 +128,7 @@ export class Machine {
   crash(silently: boolean): void {
     const socket = this.socket
     this.socket = undefined
-    this.#nextEpoch()
+    this.#startNextEpoch()
     this.#disk?.losePower()
     this.isSilent = silently
     socket?.sever()
@@ -169,7 +169,7 @@ export class Machine {
     for (const phase of phases) for (const event of deferred[phase]) this.time.after(0, event)
   }
 
-  #nextEpoch(): void {
+  #startNextEpoch(): void {
     this.epoch++
     this.#pausedUntilUs = 0
     this.#takeDeferred()

@@ -57,7 +57,7 @@ export class MessageFuzzer {
   send(peer: string): void {
     const mutation = pick(this.#random, mutations) ?? 'noise'
     const recorded = pick(this.#random, this.#recorded)
-    if (mutation === 'noise' || recorded === undefined) return this.#send(peer, this.#noise())
+    if (mutation === 'noise' || recorded === undefined) return this.#send(peer, this.#createRandomMessage())
     const { via, bytes } = recorded
     // Truncation is also treated as a replay, because a truncated frame still contains its first records.
     if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.replayedAtMs = this.#world.time.nowMs
@@ -65,7 +65,7 @@ export class MessageFuzzer {
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
     // Frames have no checksum, so a peer can't detect the remaining two mutations in them.
     if (via === 'stream') return
-    this.#send(peer, { via, bytes: mutation === 'flip' ? this.#flipped(bytes) : withForeignClusterTag(bytes) })
+    this.#send(peer, { via, bytes: mutation === 'flip' ? this.#corruptOneByte(bytes) : withForeignClusterTag(bytes) })
   }
 
   #record(via: 'datagram' | 'stream', bytes: Uint8Array): void {
@@ -78,12 +78,12 @@ export class MessageFuzzer {
     else this.#transport.sendFrame(peer, [bytes])
   }
 
-  #noise(): RecordedMessage {
+  #createRandomMessage(): RecordedMessage {
     const bytes = new Uint8Array(this.#random.below(1_401)).map(() => this.#random.below(256))
     return { via: this.#random.below(2) === 0 ? 'datagram' : 'stream', bytes }
   }
 
-  #flipped(bytes: Uint8Array): Uint8Array {
+  #corruptOneByte(bytes: Uint8Array): Uint8Array {
     const copy = bytes.slice()
     const at = this.#random.below(Math.max(1, copy.length))
     copy[at] = (copy[at] ?? 0) ^ (1 + this.#random.below(255))

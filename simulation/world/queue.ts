@@ -11,11 +11,11 @@ export interface ScheduledEvent {
  */
 export class EventQueue {
   #atUs = new Float64Array(1_024)
-  #order = new Float64Array(1_024)
+  #sequenceNumbers = new Float64Array(1_024)
   #events: (ScheduledEvent | undefined)[] = []
   #size = 0
   /** The sequence number for the next event that is added. */
-  #nextOrder = 0
+  #nextSequenceNumber = 0
 
   /** Number of events in the queue. */
   get size(): number {
@@ -30,17 +30,17 @@ export class EventQueue {
   /** Adds an event. `atUs` must be an integer. */
   push(atUs: number, event: ScheduledEvent): void {
     if (this.#size === this.#atUs.length) this.#grow()
-    const order = this.#nextOrder++
+    const order = this.#nextSequenceNumber++
     let hole = this.#size++
     while (hole > 0) {
       const parent = (hole - 1) >> 1
       const parentAtUs = this.#atUs[parent] as number
       // On a tie, the event that is already in the queue goes first, because it was added earlier.
       if (parentAtUs <= atUs) break
-      this.#place(hole, parentAtUs, this.#order[parent] as number, this.#events[parent] as ScheduledEvent)
+      this.#setEntry(hole, parentAtUs, this.#sequenceNumbers[parent] as number, this.#events[parent] as ScheduledEvent)
       hole = parent
     }
-    this.#place(hole, atUs, order, event)
+    this.#setEntry(hole, atUs, order, event)
   }
 
   /** Removes and returns the next event, or returns undefined if the queue is empty. */
@@ -49,7 +49,7 @@ export class EventQueue {
     const first = this.#events[0]
     const last = --this.#size
     const atUs = this.#atUs[last] as number
-    const order = this.#order[last] as number
+    const order = this.#sequenceNumbers[last] as number
     const event = this.#events[last] as ScheduledEvent
     this.#events[last] = undefined
     if (last > 0) this.#siftDown(atUs, order, event)
@@ -62,25 +62,28 @@ export class EventQueue {
       let child = 2 * hole + 1
       if (child >= this.#size) break
       const right = child + 1
-      if (right < this.#size && this.#isBefore(right, this.#atUs[child] as number, this.#order[child] as number)) {
+      if (
+        right < this.#size &&
+        this.#isBefore(right, this.#atUs[child] as number, this.#sequenceNumbers[child] as number)
+      ) {
         child = right
       }
       if (!this.#isBefore(child, atUs, order)) break
       const moved = this.#events[child] as ScheduledEvent
-      this.#place(hole, this.#atUs[child] as number, this.#order[child] as number, moved)
+      this.#setEntry(hole, this.#atUs[child] as number, this.#sequenceNumbers[child] as number, moved)
       hole = child
     }
-    this.#place(hole, atUs, order, event)
+    this.#setEntry(hole, atUs, order, event)
   }
 
   #isBefore(place: number, atUs: number, order: number): boolean {
     const placeAtUs = this.#atUs[place] as number
-    return placeAtUs < atUs || (placeAtUs === atUs && (this.#order[place] as number) < order)
+    return placeAtUs < atUs || (placeAtUs === atUs && (this.#sequenceNumbers[place] as number) < order)
   }
 
-  #place(place: number, atUs: number, order: number, event: ScheduledEvent): void {
+  #setEntry(place: number, atUs: number, order: number, event: ScheduledEvent): void {
     this.#atUs[place] = atUs
-    this.#order[place] = order
+    this.#sequenceNumbers[place] = order
     this.#events[place] = event
   }
 
@@ -88,8 +91,8 @@ export class EventQueue {
     const atUs = new Float64Array(this.#atUs.length * 2)
     const order = new Float64Array(atUs.length)
     atUs.set(this.#atUs)
-    order.set(this.#order)
+    order.set(this.#sequenceNumbers)
     this.#atUs = atUs
-    this.#order = order
+    this.#sequenceNumbers = order
   }
 }

@@ -27,11 +27,11 @@ export interface Chunk {
  * contents can't be reordered after that.
  */
 export class SendQueue {
-  readonly #small: Uint8Array[] = []
-  readonly #large: Uint8Array[] = []
+  readonly #smallFrames: Uint8Array[] = []
+  readonly #largeFrames: Uint8Array[] = []
   /** How many bytes of the first large frame have been written. */
   #largeFrameOffset = 0
-  readonly #written: Chunk[] = []
+  readonly #writtenChunks: Chunk[] = []
   #writtenBytes = 0
   #bytes = 0
 
@@ -42,36 +42,36 @@ export class SendQueue {
 
   /** The next chunk to transmit, or undefined if the queue is empty. */
   get first(): Chunk | undefined {
-    return this.#written[0]
+    return this.#writtenChunks[0]
   }
 
   add(frame: Uint8Array): void {
-    if (frame.length <= maxChunkBytes) this.#small.push(frame)
-    else this.#large.push(frame)
+    if (frame.length <= maxChunkBytes) this.#smallFrames.push(frame)
+    else this.#largeFrames.push(frame)
     this.#bytes += frame.length
-    this.#fill()
+    this.#fillSendBuffer()
   }
 
   /** Removes the first chunk. */
   shift(): void {
-    const bytes = this.#written.shift()?.bytes ?? 0
+    const bytes = this.#writtenChunks.shift()?.bytes ?? 0
     this.#writtenBytes -= bytes
     this.#bytes -= bytes
-    this.#fill()
+    this.#fillSendBuffer()
   }
 
   /** Drops all frames, and returns how many there were. */
   clear(): number {
     this.#largeFrameOffset = this.#writtenBytes = this.#bytes = 0
-    const written = this.#written.splice(0).filter(({ frame }) => frame !== undefined)
-    return written.length + this.#small.splice(0).length + this.#large.splice(0).length
+    const written = this.#writtenChunks.splice(0).filter(({ frame }) => frame !== undefined)
+    return written.length + this.#smallFrames.splice(0).length + this.#largeFrames.splice(0).length
   }
 
-  #fill(): void {
-    while (this.#writtenBytes <= sendBufferBytes && this.#small.length + this.#large.length > 0) {
+  #fillSendBuffer(): void {
+    while (this.#writtenBytes <= sendBufferBytes && this.#smallFrames.length + this.#largeFrames.length > 0) {
       const untilBytes = this.#writtenBytes + maxBatchBytes
-      while (this.#small.length > 0 && this.#writtenBytes < untilBytes) {
-        const frame = this.#small.shift() as Uint8Array
+      while (this.#smallFrames.length > 0 && this.#writtenBytes < untilBytes) {
+        const frame = this.#smallFrames.shift() as Uint8Array
         this.#write(frame.length, frame)
       }
       this.#writeLargeChunk()
@@ -79,16 +79,16 @@ export class SendQueue {
   }
 
   #writeLargeChunk(): void {
-    const [frame] = this.#large
+    const [frame] = this.#largeFrames
     if (frame === undefined) return
     const leftBytes = frame.length - this.#largeFrameOffset
     const isLast = leftBytes <= alignedChunkBytes
-    this.#write(Math.min(leftBytes, alignedChunkBytes), isLast ? this.#large.shift() : undefined)
+    this.#write(Math.min(leftBytes, alignedChunkBytes), isLast ? this.#largeFrames.shift() : undefined)
     this.#largeFrameOffset = isLast ? 0 : this.#largeFrameOffset + alignedChunkBytes
   }
 
   #write(bytes: number, frame: Uint8Array | undefined): void {
-    this.#written.push({ bytes, frame })
+    this.#writtenChunks.push({ bytes, frame })
     this.#writtenBytes += bytes
   }
 }

@@ -29,7 +29,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   /**
    * Maps a hostname to the link that connecting to it produced. The link is reused for that name until it goes down.
    */
-  readonly #aliases = new Map<string, Link>()
+  readonly #linksByHostname = new Map<string, Link>()
   #persistentPeers = new Set<string>()
   readonly #redialMs = new Map<string, number>()
   #handlers: TransportHandlers | undefined
@@ -84,7 +84,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   sendFrame(to: string, parts: readonly Uint8Array[]): number {
     if (this.isClosed) return 0
     const bytes = concatBytes(parts)
-    const link = this.#find(to) ?? this.#dialAddress(to)
+    const link = this.#findLink(to) ?? this.#dialAddress(to)
     if (link === undefined || bytes.length > this.#maxFrameBytes || !link.send(bytes)) {
       this.traffic.dropped++
     } else {
@@ -131,7 +131,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     const network = this.#network
     const [from, to] = [this.machine, network.machine(name)]
     if (!(to && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'))) return 'failing'
-    return this.#find(name)?.isReceiving ? 'receiving' : 'none'
+    return this.#findLink(name)?.isReceiving ? 'receiving' : 'none'
   }
 
   keep(names: readonly string[]): void {
@@ -148,7 +148,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   backlog(to: string): number {
-    return this.#find(to)?.backlogBytes ?? 0
+    return this.#findLink(to)?.backlogBytes ?? 0
   }
 
   async close(): Promise<void> {
@@ -204,9 +204,9 @@ export class VirtualTransport implements Transport, LinkOwner {
   /** Called when a link is refused, times out or breaks. */
   failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
     this.traffic.dropped += framesLost
-    for (const [name, aliased] of this.#aliases) {
+    for (const [name, aliased] of this.#linksByHostname) {
       if (aliased !== link) continue
-      this.#aliases.delete(name)
+      this.#linksByHostname.delete(name)
       if (wasDialling) this.#handlers?.linkDown(name, how)
     }
     if (this.#links.get(link.peer) !== link) return
@@ -227,10 +227,10 @@ export class VirtualTransport implements Transport, LinkOwner {
     for (const link of this.#links.values()) link.networkChanged()
   }
 
-  #find(to: string): Link | undefined {
+  #findLink(to: string): Link | undefined {
     const link = this.#links.get(to)
     if (link !== undefined) return link
-    const aliased = this.#aliases.get(to)
+    const aliased = this.#linksByHostname.get(to)
     return aliased?.isDown === false ? aliased : undefined
   }
 
@@ -255,7 +255,7 @@ export class VirtualTransport implements Transport, LinkOwner {
       return undefined
     }
     const link = this.#links.get(to.name) ?? this.#dial(to.name)
-    this.#aliases.set(address, link)
+    this.#linksByHostname.set(address, link)
     return link
   }
 
@@ -293,7 +293,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.#handlers = undefined
     const links = [...this.#links.values()]
     this.#links.clear()
-    this.#aliases.clear()
+    this.#linksByHostname.clear()
     this.#persistentPeers.clear()
     for (const link of links) link.close(silently)
   }

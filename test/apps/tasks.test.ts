@@ -71,13 +71,13 @@ t.test('a caller that aborts or reads too slowly cancels its task', async (t) =>
 t.test('done() waits until all tasks finish or the timeout expires', async (t) => {
   const durationOf = virtualTime(t)
   const { tasks, add } = tasksOf()
-  t.equal(await durationOf(() => tasks.done(100)), 0, 'there is none')
+  t.equal(await durationOf(() => tasks.waitUntilEmpty(100)), 0, 'there is none')
   const added = [add(), add()]
-  t.equal(await durationOf(() => tasks.done(100)), 100)
+  t.equal(await durationOf(() => tasks.waitUntilEmpty(100)), 100)
   t.strictSame(tasks.ids, [1, 2], 'they go on')
   setTimeout(() => tasks.handleResponse(1, 'a'), 20)
   setTimeout(() => tasks.handleResponse(2, 'b'), 50)
-  t.equal(await durationOf(() => tasks.done(100)), 50)
+  t.equal(await durationOf(() => tasks.waitUntilEmpty(100)), 50)
   t.strictSame(await Promise.all(added), ['a', 'b'])
 })
 
@@ -85,7 +85,7 @@ t.test('done() supports a timeout longer than 25 days', async (t) => {
   const durationOf = virtualTime(t)
   const { tasks, add } = tasksOf()
   void add()
-  t.equal(await durationOf(() => tasks.done(2 ** 33)), 2 ** 33)
+  t.equal(await durationOf(() => tasks.waitUntilEmpty(2 ** 33)), 2 ** 33)
 })
 
 t.test('a stream fails if a chunk is rejected, even if it ends in the same tick', async (t) => {

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { Script, top } from '../fixtures/script.js'
+import { Script, projectRoot } from '../fixtures/script.js'
 
 async function telepathine(t: Test, ...args: string[]) {
   const script = new Script(t, 'lib/cli/main.ts', args)
@@ -22,7 +22,7 @@ t.test('--help and --version exit with code 0', async (t) => {
     t.match(stdout, /Usage: telepathine/)
     t.equal(code, 0)
   }
-  const manifest = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
+  const manifest = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { version: string }
   t.match(await telepathine(t, '--version'), { code: 0, stdout: `${manifest.version}\n` })
 })
 

@@ -9,15 +9,15 @@ import { tempFolder } from '../apps/fixtures/archive.js'
 import { writeFiles } from '../apps/fixtures/hosts.js'
 import { deployKeys } from '../apps/fixtures/keys.js'
 import { isAlive } from '../cli/fixtures/demo.js'
-import { fileMs } from '../fixtures/limits.js'
-import { freePorts, top, transpiled } from '../fixtures/script.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { freePorts, projectRoot, loaderFlags } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { ask, follow } from '../http/fixtures/ask.js'
 
 const sentence = 'The First World War was to be the war to end all wars.'
 const counter = 'apps/wordcount/counter'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** A telepathine CLI command running in the given directory. */
 class Command {
@@ -28,7 +28,7 @@ class Command {
   #told: () => void = () => undefined
 
   constructor(t: Test, folder: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
-    const command = [...transpiled, join(top, 'lib/cli/main.ts'), ...args]
+    const command = [...loaderFlags, join(projectRoot, 'lib/cli/main.ts'), ...args]
     const options = { cwd: folder, env: { ...process.env, ...env } }
     this.child = spawn(process.execPath, command, { ...options, stdio: ['ignore', 'pipe', 'pipe'] })
     this.child.stdout.setEncoding('utf8').on('data', (text: string) => this.#take((this.stdout += text)))
@@ -71,9 +71,12 @@ t.test('deploys, calls and stops an app on a cluster of three peers and a late j
   const at = (folder: string) => join(top_, folder)
   const keys = deployKeys()
   await writeFiles(top_, { 'public.pem': keys.publicKey, 'private.pem': keys.privateKey })
-  await cp(join(top, 'simulation/apps/wordcount'), join(at('four'), 'apps/wordcount'), { recursive: true })
+  await cp(join(projectRoot, 'simulation/apps/wordcount'), join(at('four'), 'apps/wordcount'), { recursive: true })
   const stemmer = 'node_modules/stemmer'
-  await cp(join(top, stemmer), join(at('four'), 'apps/wordcount', stemmer), { recursive: true, dereference: true })
+  await cp(join(projectRoot, stemmer), join(at('four'), 'apps/wordcount', stemmer), {
+    recursive: true,
+    dereference: true,
+  })
   const port = await freePorts(4)
   const [one, two, three, late] = [port, port + 1, port + 2, port + 3]
 
@@ -149,8 +152,8 @@ t.test("a killed worker's tasks fail unless idempotent, and a worker exits when 
   const top_ = await tempFolder(t)
   await writeFiles(top_, {
     'public.pem': deployKeys().publicKey,
-    'one/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
-    'two/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
+    'one/apps/zoo/slow.js': await readFile(join(projectRoot, 'test/apps/fixtures/apps/zoo/echo.js')),
+    'two/apps/zoo/slow.js': await readFile(join(projectRoot, 'test/apps/fixtures/apps/zoo/echo.js')),
   })
   const port = await freePorts(2)
   const [one, two] = [await peerIn(t, join(top_, 'one'), port), await peerIn(t, join(top_, 'two'), port + 1, port)]
@@ -223,7 +226,7 @@ t.test('a large app can be deployed, updated and rolled back, and a bad signatur
 t.test('the tail app streams the lines of a growing log file over HTTP', async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, { 'public.pem': deployKeys().publicKey })
-  await cp(join(top, 'simulation/apps/tail'), join(top_, 'one/apps/tail'), { recursive: true })
+  await cp(join(projectRoot, 'simulation/apps/tail'), join(top_, 'one/apps/tail'), { recursive: true })
   const port = await freePorts(1)
   await (await peerIn(t, join(top_, 'one'), port)).prints(/is up/)
   t.match(await run(t, top_, 'start', `:${port}`, 'apps/tail/follow'), { code: 0 })

@@ -15,8 +15,8 @@ import { tempFolder } from '../apps/fixtures/archive.js'
 import { writeFiles } from '../apps/fixtures/hosts.js'
 import { deployKeys } from '../apps/fixtures/keys.js'
 import { isAlive } from '../cli/fixtures/demo.js'
-import { waitMs } from '../fixtures/limits.js'
-import { presentPackage } from '../fixtures/release.js'
+import { waitTimeoutMs } from '../fixtures/limits.js'
+import { buildCurrentPackage } from '../fixtures/release.js'
 import { childEnv, freePorts, Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
@@ -90,7 +90,7 @@ const entries = (): Entry[] => {
 
 t.test(`every task gets the correct response or is reported as lost (seed ${seed})`, async (t) => {
   const random = seededRandom(seed)
-  const main = join(await presentPackage(t), 'dist/lib/cli/main.js')
+  const main = join(await buildCurrentPackage(t), 'dist/lib/cli/main.js')
   const keys = deployKeys()
   await writeFiles(folder, { 'public.pem': keys.publicKey, 'private.pem': keys.privateKey, log: '' })
   const queueURL = `file:${join(folder, 'queue')}`
@@ -194,7 +194,7 @@ t.test(`every task gets the correct response or is reported as lost (seed ${seed
   const tasks: Task[] = []
   let isLoaded = true
   async function perform(task: Task, input: object): Promise<void> {
-    const options = { timeout: waitMs }
+    const options = { timeout: waitTimeoutMs }
     if (task.kind === 'call') task.answers.push(await work.request<Answer>(service, input, options))
     else if (task.kind === 'job') task.answers.push(await work.outcome<Answer>(await work.enqueue(service, input)))
     else for await (const chunk of work.stream<Answer>(service, input, options)) task.answers.push(chunk)

@@ -3,24 +3,30 @@ import t, { type Test } from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { trialHandshake } from '../../lib/net/auth/trial-handshake.js'
-import { authority, certificate, dayMs, type Issued, noOpenssl } from '../fixtures/issuer.js'
-import { fileMs } from '../fixtures/limits.js'
-import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { authority, certificate, dayMs, type IssuedCertificate, skipWithoutOpenssl } from '../fixtures/issuer.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { mixedClusterReleases, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
-t.setTimeout(fileMs)
-const options = { skip: noOpenssl }
+t.setTimeout(fileTimeoutMs)
+const options = { skip: skipWithoutOpenssl }
 
 /** Returns the `tls` option before a CA rotation and after each of its three steps. */
-function rotation(): Record<'old' | 'trusting' | 'switched' | 'next', Issued> {
+function rotation(): Record<'old' | 'trusting' | 'switched' | 'next', IssuedCertificate> {
   const [old, next] = [certificate(authority('old'), [-50, 50]), certificate(authority('next'))]
   const ca = old.ca + next.ca
   return { old, trusting: { ...old, ca }, switched: { ...next, ca }, next }
 }
 
 /** Starts a peer as if it had been running for `days`. */
-async function start(t: Test, tls: Issued, seed?: Telepathine, days = 0, Peer = Telepathine): Promise<Telepathine> {
+async function start(
+  t: Test,
+  tls: IssuedCertificate,
+  seed?: Telepathine,
+  days = 0,
+  Peer = Telepathine,
+): Promise<Telepathine> {
   let behindMs = days * dayMs
   const clock = { ...systemClock, wall: () => Date.now() - behindMs }
   const peer = new Peer(0, seed === undefined ? [] : [seed.name], { tls, preset: 'local', ...(days > 0 && { clock }) })
@@ -57,7 +63,7 @@ t.test(
   },
 )
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`a ${version} peer accepts a long-running peer that has switched to a new CA`, options, async (t) => {
     const released = (await import(`${await releasedPackage(commit)}/dist/lib/index.js`)) as {
       Telepathine: typeof Telepathine
@@ -109,7 +115,7 @@ t.test('a renewed or invalid certificate does not start a new incarnation', opti
   await allConverse(a, b)
   let incarnations = 0
   b.on('peer:new', () => void incarnations++)
-  await warningsOf(() => a.rekey({ ...certificate(second, [-9, -1]), ca }))
+  await captureWarnings(() => a.rekey({ ...certificate(second, [-9, -1]), ca }))
   a.rekey({ ...certificate(first), ca })
   await allConverse(a, b, await start(t, tls, b))
   t.equal(incarnations, 1, 'only the newcomer')
@@ -119,14 +125,14 @@ t.test('rekey() warns only about certificates that other peers would reject', op
   const root = authority('root')
   const middle = authority('middle', undefined, root)
   const [plain, below] = [certificate(root), certificate(middle)]
-  const through = (issuer: Issued, leaf = certificate(issuer)) => ({
+  const through = (issuer: IssuedCertificate, leaf = certificate(issuer)) => ({
     ...leaf,
     cert: leaf.cert + issuer.cert,
     ca: root.cert,
   })
   const expired = authority('expired', [-9, -1])
   const peer = await start(t, plain)
-  const defective: [Issued, RegExp][] = [
+  const defective: [IssuedCertificate, RegExp][] = [
     [certificate(root, [-9, -1]), /cert must be valid now, got "CN=peer", valid from/],
     [certificate(root, [0.1, 9]), /cert must be valid now/],
     [through(authority('late', [-9, -1], root)), /cert must be valid now, got "CN=late"/],
@@ -136,11 +142,11 @@ t.test('rekey() warns only about certificates that other peers would reject', op
     [certificate(expired), /ca must .* be valid now, got "CN=expired"/],
     [certificate(root, undefined, 'extendedKeyUsage=serverAuth'), /cert must allow serverAuth and clientAuth/],
   ]
-  for (const [tls, warning] of defective) t.match(await warningsOf(() => peer.rekey(tls)), [warning])
+  for (const [tls, warning] of defective) t.match(await captureWarnings(() => peer.rekey(tls)), [warning])
   peer.rekey(certificate(root, undefined, '1.2.3.4=critical,ASN1:NULL'))
   t.match(await once(process, 'warning'), [{ message: /cert must pass a handshake, got .*critical extension/ }])
   const sound = [through(middle), { ...below, ca: middle.cert + root.cert }, { ...plain, ca: expired.cert + root.cert }]
-  for (const tls of sound) t.strictSame(await warningsOf(() => peer.rekey(tls)), [])
+  for (const tls of sound) t.strictSame(await captureWarnings(() => peer.rekey(tls)), [])
   for (const tls of sound) t.equal(await trialHandshake(tls), undefined)
   await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a sound certificate ends the trouble')
 })

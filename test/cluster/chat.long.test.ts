@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import t, { type Test } from 'tap'
 import { browserOfFile } from '../dashboard/fixtures/browser.js'
-import { freePorts, Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { freePorts, Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
 const chat = readFileSync(join(import.meta.dirname, 'fixtures/chat.js'), 'utf8')
@@ -23,7 +23,7 @@ const browser = await browserOfFile()
 async function openChats(t: Test, code: string): Promise<[Page, Page]> {
   // Resolve the imports here, because the script's directory has no node_modules.
   const local = code.replaceAll(/(?<= from ')(?!node:)[^']+/g, (name) => {
-    return name.startsWith('telepathine') ? sourceOf(name as 'telepathine') : import.meta.resolve(name)
+    return name.startsWith('telepathine') ? entryPointUrl(name as 'telepathine') : import.meta.resolve(name)
   })
   const file = await scriptFile(t, local)
   const first = await freePorts(2)

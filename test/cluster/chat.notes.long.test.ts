@@ -2,13 +2,13 @@
 import type { Page } from 'playwright-core'
 import t, { type Test } from 'tap'
 import { browserOfFile } from '../dashboard/fixtures/browser.js'
-import { fileMs } from '../fixtures/limits.js'
-import { GuideRunner, type Running } from '../fixtures/guide-runner.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { GuideRunner, type RunningCommand } from '../fixtures/guide-runner.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 const browser = await browserOfFile()
 const newcomer = await GuideRunner.create(t)
 await newcomer.bring('examples')
@@ -17,15 +17,15 @@ for (const name of ['express', 'express-session', 'express-rate-limit', 'socket.
 /** @param url the database URL, or an empty string to use a file queue */
 async function deploy(t: Test, url: string): Promise<void> {
   const first = await freePorts(2)
-  const all: Running[] = []
-  const start = async (at: number): Promise<Running> => {
+  const all: RunningCommand[] = []
+  const start = async (at: number): Promise<RunningCommand> => {
     const seed = url === '' ? `:${first + 1 - at}` : ''
     const running = newcomer.start(`DATABASE_URL=${url} exec node examples/notes/server.js ${first + at} ${seed}`)
     all.push(running)
     t.ok(await running.says((text) => text.includes('is up')), running.output)
     return running
   }
-  const stop = async (running: Running): Promise<void> => {
+  const stop = async (running: RunningCommand): Promise<void> => {
     running.child.kill('SIGTERM')
     t.equal(await running.ended, 0, running.output)
   }

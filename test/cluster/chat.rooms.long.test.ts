@@ -3,13 +3,13 @@ import type { Page } from 'playwright-core'
 import { io } from 'socket.io-client'
 import t from 'tap'
 import { browserOfFile } from '../dashboard/fixtures/browser.js'
-import { fileMs } from '../fixtures/limits.js'
-import { GuideRunner, type Running } from '../fixtures/guide-runner.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { GuideRunner, type RunningCommand } from '../fixtures/guide-runner.js'
 import { RawClient } from '../fixtures/raw-client.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 const browser = await browserOfFile()
 const newcomer = await GuideRunner.create(t)
 await newcomer.bring('examples')
@@ -17,7 +17,7 @@ await newcomer.link('socket.io')
 const first = await freePorts(3)
 const ports = [first, first + 1, first + 2]
 
-async function start(): Promise<Running> {
+async function start(): Promise<RunningCommand> {
   const running = newcomer.start(`exec node examples/rooms/start.js ${first}`)
   t.ok(await running.says((text) => ports.every((port) => text.includes(`:${port}/ is process`))), running.output)
   return running

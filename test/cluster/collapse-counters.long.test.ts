@@ -3,11 +3,11 @@ import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import type { Telepathine } from '../../lib/index.js'
-import { Script, scriptFile, sourceOf, top } from '../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl, projectRoot } from '../fixtures/script.js'
 import { Disks, hour } from '../maps/fixtures/persistent.js'
 
-const code = readFileSync(join(top, 'examples/collapse-counters.js'), 'utf8')
-const path = await scriptFile(t, code.replace("from 'telepathine'", `from '${sourceOf('telepathine')}'`))
+const code = readFileSync(join(projectRoot, 'examples/collapse-counters.js'), 'utf8')
+const path = await scriptFile(t, code.replace("from 'telepathine'", `from '${entryPointUrl('telepathine')}'`))
 
 async function collapse(t: Test, ...args: string[]) {
   const script = new Script(t, path, args)

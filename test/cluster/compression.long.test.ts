@@ -2,18 +2,18 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t from 'tap'
 import * as present from '../../lib/index.js'
-import { fileMs } from '../fixtures/limits.js'
-import { besideReleases, firstRelease, releasedPackage } from '../fixtures/release.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { mixedClusterReleases, firstRelease, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { savedBytes } from '../http/fixtures/saved-bytes.js'
 import { logText } from '../net/fixtures/compressible.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const text = logText(1 << 20)
 
 // The first release is the only one that rejects a hello with additional bytes.
-for (const release of new Set([firstRelease, ...besideReleases])) {
+for (const release of new Set([firstRelease, ...mixedClusterReleases])) {
   t.test(`current peers use compression with each other, but not with ${release.version}`, async (t) => {
     const entry = pathToFileURL(join(await releasedPackage(release.commit), 'dist/lib/index.js'))
     const earlier = (await import(entry.href)) as typeof present

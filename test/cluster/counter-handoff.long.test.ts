@@ -3,11 +3,11 @@ import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import type { TelepathineOptions } from '../../lib/index.js'
 import { bundle } from '../fixtures/bundle.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import {
-  besideReleases,
+  mixedClusterReleases,
   firstRelease,
-  presentPackage,
+  buildCurrentPackage,
   type PublishedRelease,
   releasedPackage,
   releases,
@@ -17,15 +17,15 @@ import { until } from '../fixtures/until.js'
 import { counterShares } from '../http/fixtures/counter-shares.js'
 import type { CountingReport } from './fixtures/counting-peer.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const podCount = 3
 const counterCount = 10
 const network = 'the key of this test'
-const present = await presentPackage(t)
+const present = await buildCurrentPackage(t)
 const program = await bundle(join(import.meta.dirname, 'fixtures/counting-peer.ts'), join(present, 'counting-peer.mjs'))
 
-for (const release of besideReleases) {
+for (const release of mixedClusterReleases) {
   const restarts = release === releases.at(-1) ? 30 : 9
 
   t.test(`with counterHandoff, ${restarts} restarts alongside ${release.version} add no shares`, async (t) => {

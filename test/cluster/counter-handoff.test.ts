@@ -6,7 +6,7 @@ import { Simulation } from '../../simulation/index.js'
 import { long } from '../fixtures/long.js'
 
 const names = (count: number) => Array.from({ length: count }, (_, page) => `views ${page}`)
-const sharesOf = (peer: Telepathine) => getPeerPort(peer).getInstance(SharedRegistry)!.census().counter
+const sharesOf = (peer: Telepathine) => getPeerPort(peer).getInstance(SharedRegistry)!.countEntries().counter
 const totalOf = (peer: Telepathine) => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0)
 
 /**

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { deploy } from './fixtures/deploy.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.test('three web processes are replaced under load without losses or warnings', (t) => deploy(t, 3, 2_000))

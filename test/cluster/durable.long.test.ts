@@ -4,14 +4,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { CallError } from '../../lib/work/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { Audit, type Work } from '../queue/fixtures/chaos/audit.js'
 import { History } from '../queue/fixtures/chaos/history.js'
 import type { EngineName } from '../queue/fixtures/chaos/plan.js'
 import { chaos } from '../queue/fixtures/chaos.js'
 import { missing } from '../queue/fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /**
  * Injects worker and engine failures while jobs are running, and asserts that no job violates the delivery guarantees.

@@ -4,12 +4,12 @@ import t, { type Test } from 'tap'
 import * as entities from '../../lib/entities/index.js'
 import * as core from '../../lib/index.js'
 import * as work from '../../lib/work/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const present = { ...core, ...work, ...entities }
 const folder = join(await releasedPackage(releases.find(({ version }) => version === '1.2.0')!.commit), 'dist/lib')

@@ -1,10 +1,10 @@
 /** Tests entities in real processes. `entities.deep.test.ts` runs the same scenario with eight hosts. */
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { noPostgres } from '../queue/fixtures/postgres.js'
 import { replaceJoinAndKill } from './fixtures/entities/story.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 2
 
 for (const engine of ['folder', 'PostgreSQL'] as const) {

@@ -5,13 +5,13 @@ import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
 import { GuideRunner } from '../fixtures/guide-runner.js'
 import { childEnv, freePorts } from '../fixtures/script.js'
 
 t.jobs = 2
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** Sends SIGTERM as soon as the program yields for the first time. */
 const earlySignal = "queueMicrotask(() => process.kill(process.pid, 'SIGTERM'))\n"

@@ -8,7 +8,7 @@ import t, { type Test } from 'tap'
 import { formatAddress } from '../../lib/net/address/address.js'
 import { bundle } from '../fixtures/bundle.js'
 import { readPage } from '../fixtures/markdown.js'
-import { type Script, top } from '../fixtures/script.js'
+import { type Script, projectRoot } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { Hosts } from './fixtures/hosts.js'
 import type { Order, Outcome } from './fixtures/platform.js'
@@ -20,7 +20,10 @@ const folder = t.testdir()
 const code = readPage('docs/machines.md').blocks.find((block) => block.code.startsWith('// server.js'))?.code ?? ''
 // The test expects an empty stderr, and a logger would also report the stalls of a busy machine.
 const quiet = code.replace('logger: console,', '')
-writeFileSync(join(folder, 'server.js'), quiet.replace("'telepathine'", JSON.stringify(join(top, 'lib/index.ts'))))
+writeFileSync(
+  join(folder, 'server.js'),
+  quiet.replace("'telepathine'", JSON.stringify(join(projectRoot, 'lib/index.ts'))),
+)
 const server = await bundle(join(folder, 'server.js'), join(folder, 'server.mjs'))
 const platformProgram = await bundle('test/cluster/fixtures/platform.ts', join(folder, 'platform.mjs'))
 

@@ -3,13 +3,13 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { formatAddress } from '../../lib/net/address/address.js'
 import { bundle } from '../fixtures/bundle.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { type Script, scriptFile } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { Hosts, type Layout } from './fixtures/hosts.js'
 import type { Round } from './fixtures/keyed-caller.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const folder = t.testdir()
 const keyedCaller = await bundle('test/cluster/fixtures/keyed-caller.ts', join(folder, 'keyed-caller.mjs'))

@@ -7,7 +7,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { NCAgent } from '../../lib/netcluster/index.js'
-import { top, transpiled } from '../fixtures/script.js'
+import { projectRoot, loaderFlags } from '../fixtures/script.js'
 import { TestAgent, socketFolder } from '../netcluster/fixtures/channels.js'
 import { until } from '../fixtures/until.js'
 
@@ -45,8 +45,11 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
   const channels = { control: {}, A: { propagatetonet: true }, B: {} }
   const path = join(socketdir, 'config.json')
   await writeFile(path, JSON.stringify({ socketdir, dumpnet: false, channels, ...config }))
-  const node = [process.execPath, ...transpiled, 'lib/cli/main.ts', 'ncserver', path]
-  const server = spawn('ip', ['netns', 'exec', name, ...node], { cwd: top, stdio: ['ignore', 'pipe', 'inherit'] })
+  const node = [process.execPath, ...loaderFlags, 'lib/cli/main.ts', 'ncserver', path]
+  const server = spawn('ip', ['netns', 'exec', name, ...node], {
+    cwd: projectRoot,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   const ended = new Promise((resolve) => server.once('close', resolve))
   t.teardown(async () => {
     server.kill('SIGTERM')

@@ -7,13 +7,13 @@ import pg from 'pg'
 import t from 'tap'
 import * as presentCore from '../../lib/index.js'
 import * as presentWork from '../../lib/work/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
 import { firstWithPostgres, firstWithStores } from '../queue/postgres/fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 type Release = Pick<typeof presentCore, 'Telepathine'> & Pick<typeof presentWork, 'Dispatcher' | 'openQueue'>
 

@@ -1,10 +1,10 @@
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { chaos } from '../queue/fixtures/chaos.js'
 import { noPgbouncer } from '../queue/fixtures/postgres.js'
 import { faultsOf, runRounds } from '../queue/fixtures/rounds.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 2
 const options = { skip: noPgbouncer ?? false }
 

@@ -5,13 +5,13 @@
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { chaos } from '../queue/fixtures/chaos.js'
 import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
 import { runRounds } from '../queue/fixtures/rounds.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 2
 const options = { skip: noPostgres ?? false }
 

@@ -2,10 +2,10 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
-import { guideConfig, runProxy, without } from '../fixtures/proxy.js'
-import { freePorts, Script, sourceOf } from '../fixtures/script.js'
+import { guideConfig, runProxy, skipIfMissing } from '../fixtures/proxy.js'
+import { freePorts, Script, entryPointUrl } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
@@ -17,7 +17,7 @@ const visitors = 8
  */
 const maxResets = 5
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /**
  * Writes the guide's program to a file, modified to use the queue at `url` and to print the ID of each POST that it
@@ -30,7 +30,7 @@ function serviceFile(t: Test, url: string): string {
     next()
   })`
   const changed = code
-    .replaceAll(/'(telepathine[/\w]*)'/g, (_, name: 'telepathine') => JSON.stringify(sourceOf(name)))
+    .replaceAll(/'(telepathine[/\w]*)'/g, (_, name: 'telepathine') => JSON.stringify(entryPointUrl(name)))
     .replace("'file:./queue'", JSON.stringify(url))
     .replace('const app = express()', `$&\n${printing}`)
   t.ok(changed.includes(url), 'the service uses PostgreSQL')
@@ -86,7 +86,7 @@ class Load {
   }
 }
 
-const needs = { ...without('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
+const needs = { ...skipIfMissing('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
 
 t.test('the service survives rolling deploys and a database restart', needs, async (t) => {
   const database = await postgres()

@@ -5,7 +5,7 @@ import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { buildPage, complaints, openBrowser, withoutChromium } from '../dashboard/fixtures/browser.js'
-import { guideConfig, runProxy, without } from '../fixtures/proxy.js'
+import { guideConfig, runProxy, skipIfMissing } from '../fixtures/proxy.js'
 import { freePorts } from '../fixtures/script.js'
 
 const host = 'cluster.example'
@@ -56,19 +56,23 @@ t.test('the dashboard works behind the proxies from the guide', withoutChromium,
   const browser = await openBrowser([`--host-resolver-rules=MAP ${host} 127.0.0.1`])
   t.teardown(() => browser.close())
   for (const [program, folder] of programs) {
-    t.test(`${program} serves the dashboard and rejects writes without the token`, without(program), async (t) => {
-      const peers = await peersFor(t, 2)
-      const { port, config } = await configured(program, peers)
-      await runProxy(t, program, config, port)
-      t.equal(await statusOf(port, `${folder}state/key`, 'PUT'), 401)
-      t.equal(await statusOf(port, `${folder}state/key`, 'PUT', { authorization: `Bearer ${token}` }), 204)
-      const page = await browser.newPage()
-      const found = complaints(page, `http://${host}:${port}${folder.slice(0, -1)}`)
-      await page.goto(`http://${host}:${port}${folder}`)
-      await page.locator('.health.good').waitFor()
-      t.strictSame(found, [])
-      await page.close()
-    })
+    t.test(
+      `${program} serves the dashboard and rejects writes without the token`,
+      skipIfMissing(program),
+      async (t) => {
+        const peers = await peersFor(t, 2)
+        const { port, config } = await configured(program, peers)
+        await runProxy(t, program, config, port)
+        t.equal(await statusOf(port, `${folder}state/key`, 'PUT'), 401)
+        t.equal(await statusOf(port, `${folder}state/key`, 'PUT', { authorization: `Bearer ${token}` }), 204)
+        const page = await browser.newPage()
+        const found = complaints(page, `http://${host}:${port}${folder.slice(0, -1)}`)
+        await page.goto(`http://${host}:${port}${folder}`)
+        await page.locator('.health.good').waitFor()
+        t.strictSame(found, [])
+        await page.close()
+      },
+    )
   }
 
   t.test("a web server serves its peer's dashboard under a path prefix, without a proxy", async (t) => {
@@ -87,7 +91,7 @@ t.test('the dashboard works behind the proxies from the guide', withoutChromium,
 
   t.test(
     'the dashboard explains which proxy misconfiguration keeps it from getting data',
-    without('nginx'),
+    skipIfMissing('nginx'),
     async (t) => {
       const [peer] = (await peersFor(t, 1)) as [Telepathine]
       const [plain, foreign] = [await freePorts(1), await freePorts(1)]
@@ -111,7 +115,7 @@ t.test('the dashboard works behind the proxies from the guide', withoutChromium,
 for (const [program, folder] of programs) {
   t.test(
     `${program}: peers serve every request that reaches them during a rolling restart`,
-    without(program),
+    skipIfMissing(program),
     async (t) => {
       const peers = await peersFor(t, 2)
       const { port, config } = await configured(program, peers)

@@ -6,17 +6,17 @@ import { once } from 'node:events'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
-import { fileMs } from '../fixtures/limits.js'
-import { runProxy, without } from '../fixtures/proxy.js'
-import { freePorts, Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { runProxy, skipIfMissing } from '../fixtures/proxy.js'
+import { freePorts, Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const count = 5
 const indexes = Array.from({ length: count }, (_, i) => i)
 
-const needs = process.platform === 'darwin' ? { skip: 'LEFT OUT: macOS has no 127.0.0.2' } : without('haproxy')
+const needs = process.platform === 'darwin' ? { skip: 'LEFT OUT: macOS has no 127.0.0.2' } : skipIfMissing('haproxy')
 
 await t.test('peers behind sidecar proxies detect failures correctly', needs, async (t) => {
   const base = await freePorts(count * (count + 1))
@@ -51,8 +51,8 @@ await t.test('peers behind sidecar proxies detect failures correctly', needs, as
   for (const each of work.slice(0, 3)) each.serve('ping', () => 'pong')
   const file = await scriptFile(
     t,
-    `import { Telepathine } from '${sourceOf('telepathine')}'
-    import { Dispatcher } from '${sourceOf('telepathine/work')}'
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { Dispatcher } from '${entryPointUrl('telepathine/work')}'
     const peer = new Telepathine(${base + 4}, ['${nameOf(0)}'], ${JSON.stringify(optionsOf(4))})
     const wait = () => new Promise((resolve) => process.stdin.once('data', () => resolve('done')))
     new Dispatcher(peer).serve('render', () => (console.log('begun'), wait()))

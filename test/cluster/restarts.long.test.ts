@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import t from 'tap'
 import { freePorts } from '../../bench/lib/peers.js'
-import { fileMs } from '../fixtures/limits.js'
-import { transpiled } from '../fixtures/script.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { loaderFlags } from '../fixtures/script.js'
 
 const entries = 200_000
 const whole = { intact: entries, visits: 2 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('three peers keep 200,000 entries through 30 consecutive restarts, half of them by SIGKILL', async (t) => {
   const ports = await freePorts(3)
@@ -18,7 +18,7 @@ t.test('three peers keep 200,000 entries through 30 consecutive restarts, half o
   const next = async (i: number): Promise<typeof whole> => (await once(children[i] as ChildProcess, 'message'))[0]
   const start = (i: number): Promise<typeof whole> => {
     const args = [ports[i], ...ports.map((port) => `:${port}`)].map(String)
-    children[i] = fork(join(import.meta.dirname, 'fixtures/sharing.ts'), args, { execArgv: transpiled })
+    children[i] = fork(join(import.meta.dirname, 'fixtures/sharing.ts'), args, { execArgv: loaderFlags })
     return next(i)
   }
   const write = (i: number, first: number, count: number): Promise<typeof whole> => {

@@ -3,13 +3,13 @@ import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
 import { Relay } from '../fixtures/relay.js'
 import { freePorts } from '../fixtures/script.js'
-import { certificatesOf, oneLoopback } from '../fixtures/tls.js'
+import { certificatesOf, singleLoopbackOptions } from '../fixtures/tls.js'
 import { until } from '../fixtures/until.js'
 
 const network = 'correct horse battery staple'
 
 async function peerOn(t: Test, seeds: string[], options: TelepathineOptions, port = 0): Promise<Telepathine> {
-  const peer = new Telepathine(port, seeds, { preset: 'local', ...oneLoopback, ...options })
+  const peer = new Telepathine(port, seeds, { preset: 'local', ...singleLoopbackOptions, ...options })
   t.teardown(() => peer.stop())
   return peer.start().ready()
 }

@@ -7,13 +7,13 @@ import { fileURLToPath } from 'node:url'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { type Peer, Servent, type ServentOptions, type WorkerCallback } from '../../lib/servent/index.js'
-import { freePorts, Script, scriptFile, sourceOf, top } from '../fixtures/script.js'
+import { freePorts, Script, scriptFile, entryPointUrl, projectRoot } from '../fixtures/script.js'
 
-const door = fileURLToPath(sourceOf('telepathine/servent'))
+const door = fileURLToPath(entryPointUrl('telepathine/servent'))
 
 /** Returns the code of an example from the original README, changing only its import and port. */
 function original(name: string, port: number): string {
-  return readFileSync(join(top, `test/fixtures/seed/${name}.js`), 'utf8')
+  return readFileSync(join(projectRoot, `test/fixtures/seed/${name}.js`), 'utf8')
     .replace(`'partition.io'`, `'${door}'`)
     .replace(' = 8888', ` = ${port}`)
 }
@@ -50,7 +50,7 @@ t.test('the examples of the original README run unchanged, in three processes', 
 t.test('a job finishes even if a process is killed while running it', async (t) => {
   const own = await listening(servent(t))
   const worker = own.createWorker('slow', (callback: WorkerCallback<string>) => callback(null, 'own'))
-  const code = `import { Servent } from '${sourceOf('telepathine/servent')}'
+  const code = `import { Servent } from '${entryPointUrl('telepathine/servent')}'
     const servent = new Servent()
     servent.createWorker('slow', () => console.log('at work'))
     servent.connect(${own.address()!.port})`

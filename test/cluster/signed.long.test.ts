@@ -12,18 +12,18 @@ import { CertificateSignatures } from '../../lib/net/auth/certificate-signatures
 import { SocketTransport } from '../../lib/net/sockets.js'
 import { stampBytes, HybridLogicalClock } from '../../lib/peer/hybrid-logical-clock.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
-import { fileMs } from '../fixtures/limits.js'
-import { certificatesOf, oneLoopback } from '../fixtures/tls.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { certificatesOf, singleLoopbackOptions } from '../fixtures/tls.js'
 import { until } from '../fixtures/until.js'
 import { Home } from '../gossip/fixtures/members.js'
 import { RecordingTransport } from '../net/fixtures/recording-transport.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const cluster = 'telepathine'
 
 async function peerOn(t: Test, seeds: string[], options: TelepathineOptions): Promise<Telepathine> {
-  const peer = new Telepathine(0, seeds, { preset: 'local', ...oneLoopback, ...options })
+  const peer = new Telepathine(0, seeds, { preset: 'local', ...singleLoopbackOptions, ...options })
   t.teardown(() => peer.stop())
   return peer.start().ready()
 }
@@ -60,7 +60,7 @@ for (const secured of [false, true]) {
   t.test(claim, async (t) => {
     const tls = secured ? { tls: certificatesOf('one') } : {}
     const owner = await peerOn(t, [], tls)
-    const reader = new Telepathine(0, [owner.name], { preset: 'local', ...oneLoopback, ...tls })
+    const reader = new Telepathine(0, [owner.name], { preset: 'local', ...singleLoopbackOptions, ...tls })
     t.teardown(() => reader.stop())
     let incarnation = 0
     const reasons: string[] = []

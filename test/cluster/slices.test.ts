@@ -9,13 +9,13 @@ import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
 import { SharedRegistry } from '../../lib/maps/shared.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
-import { tune } from '../fixtures/checks.js'
+import { overrideChecks } from '../fixtures/checks.js'
 
 const sliceSteps = 5
 const keys = Array.from({ length: 100 }, (_, i) => `key ${i}`)
 
 async function cluster(t: Test, options: TelepathineOptions = {}) {
-  tune(t, true, { sliceSteps })
+  overrideChecks(t, true, { sliceSteps })
   const sim = new Simulation({ peers: 3, options })
   await sim.run(1_000)
   const [reader, writer, third] = sim.peers as [Telepathine, Telepathine, Telepathine]
@@ -173,7 +173,7 @@ t.test("a restarted peer's old presence is hidden immediately and reported in sl
 
 t.test('tombstones that exceed their budget are collected in slices', async (t) => {
   const { sim, reader, writer } = await cluster(t, { maxStateBytes: 65_536 })
-  const collected = (): number => getPeerPort(reader).state.detail(writer.name)?.gcVersion ?? 0
+  const collected = (): number => getPeerPort(reader).state.getPeerDetails(writer.name)?.gcVersion ?? 0
   const largest = largestChange(t, reader, collected)
   for (let i = 0; i < 350; i++) {
     writer.set(String(i).padEnd(150), 1)

@@ -3,7 +3,7 @@ import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import { findDeadEnd, type Operation } from '../search/entities/linearizable.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, type PostgresServer } from '../queue/fixtures/postgres.js'
@@ -14,7 +14,7 @@ const rounds = 1_000
 const clients = 10
 const agent = new Agent({ keepAlive: true })
 t.teardown(() => agent.destroy())
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** A child process that runs `fixtures/store-server.ts`. */
 class WebServer {

@@ -7,9 +7,9 @@ import { parseMapperOptions, parseRequestOptions } from '../../lib/nanite/option
 import { checkConfig } from '../../lib/netcluster/config.js'
 import { checkOptions } from '../../lib/peer/option-checks.js'
 import { Dispatcher, openQueue, type Select } from '../../lib/work/index.js'
-import { callSettings, enqueueSettings, gatherSettings } from '../../lib/work/options.js'
+import { parseCallSettings, parseEnqueueSettings, parseGatherOptions } from '../../lib/work/options.js'
 import { certificatesOf } from '../fixtures/tls.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { served } from '../http/fixtures/ask.js'
 import { socketFolder } from '../netcluster/fixtures/channels.js'
 
@@ -47,14 +47,14 @@ const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> =
   ],
   udp: [() => checkOptions({ tls, udp: true }), () => checkOptions({ tls }), () => checkOptions({ udp: true })],
   select: [
-    () => gatherSettings({ select: 'random' }),
-    () => gatherSettings({ select: 'all' }),
-    () => gatherSettings({ select: (workers) => workers }),
+    () => parseGatherOptions({ select: 'random' }),
+    () => parseGatherOptions({ select: 'all' }),
+    () => parseGatherOptions({ select: (workers) => workers }),
   ],
   backoff: [
-    () => enqueueSettings({ attempts: 1, backoff: 5 }, 0, 0),
-    () => enqueueSettings({ attempts: 1 }, 0, 0),
-    () => enqueueSettings({ backoff: 5 }, 0, 0),
+    () => parseEnqueueSettings({ attempts: 1, backoff: 5 }, 0, 0),
+    () => parseEnqueueSettings({ attempts: 1 }, 0, 0),
+    () => parseEnqueueSettings({ backoff: 5 }, 0, 0),
   ],
   name: [(t) => openAndClose(t, 'a'), (t) => openAndClose(t)],
   leaseMS: [() => host({ leaseMS: 1_000 }, false), () => host({ leaseMS: 1_000 }, true)],
@@ -76,15 +76,15 @@ const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> =
 
 for (const [option, [ignored, ...fine]] of Object.entries(cases)) {
   t.test(`${option} causes a warning only if it has no effect`, async (t) => {
-    const warnings = await warningsOf(() => ignored(t))
+    const warnings = await captureWarnings(() => ignored(t))
     t.equal(warnings.length, 1)
     t.match(warnings[0], `option ${option} has no effect`)
-    for (const use of fine) t.strictSame(await warningsOf(() => use(t)), [], String(use))
+    for (const use of fine) t.strictSame(await captureWarnings(() => use(t)), [], String(use))
   })
 }
 
 t.test('with target, select causes a warning only if it is a load balancing strategy', async (t) => {
-  const warningsFor = (select: Select) => warningsOf(() => callSettings({ target: 'a', select }))
+  const warningsFor = (select: Select) => captureWarnings(() => parseCallSettings({ target: 'a', select }))
   for (const select of ['all', { key: 'a' }, () => []] as const) t.strictSame(await warningsFor(select), [])
   t.match(await warningsFor('random'), ['option select has no effect with target'])
 })

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { checkStringArray, OptionReader } from '../../lib/common/options.js'
 import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/option-checks.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 
 interface Sample {
@@ -55,7 +55,7 @@ t.test('OptionReader lists the known options if none resembles the unknown one',
 
 t.test('a lenient OptionReader warns once per unknown option and method', async (t) => {
   const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
-  const warnings = await warningsOf(() => {
+  const warnings = await captureWarnings(() => {
     for (const reader of [...readers, ...readers]) {
       t.strictSame(reader.read({ drain: 1, signl: 2, drainMS: 3 }), { drainMS: 3 })
     }
@@ -95,7 +95,7 @@ t.test('stop() requires a finite timeoutMS, and accepts a signal name instead of
   for (const timeoutMS of [Infinity, -1, NaN, '5']) {
     t.throws(() => checkStopOptions({ timeoutMS } as object), { code: 'ERR_OPTION', message: /^option timeoutMS must/ })
   }
-  t.strictSame(await warningsOf(() => checkStopOptions('SIGTERM' as never)), [])
+  t.strictSame(await captureWarnings(() => checkStopOptions('SIGTERM' as never)), [])
 })
 
 t.test('watch(), listen(), map.watch() and stop() warn about unknown options', async (t) => {
@@ -107,7 +107,7 @@ t.test('watch(), listen(), map.watch() and stop() warn about unknown options', a
     'stop()': (options) => peer.stop(options),
   }
   for (const [name, call] of Object.entries(calls)) {
-    const warnings = await warningsOf(() => call({ odd: 1 }))
+    const warnings = await captureWarnings(() => call({ odd: 1 }))
     t.strictSame(
       warnings.map((text) => text.split(':')[0]),
       [`${name} ignores the unknown option odd`],

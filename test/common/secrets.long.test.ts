@@ -2,10 +2,10 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { firstSeed, rejectingServer, secretsFor, stubLookups } from '../fixtures/secrets.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 stubLookups()
 const { misplace } = await import('./fixtures/misplace.js')

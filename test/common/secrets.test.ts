@@ -11,8 +11,8 @@ import { splitSeeds } from '../../lib/host/seed-addresses.js'
 import { Telepathine } from '../../lib/index.js'
 import { CallError } from '../../lib/work/index.js'
 import { newToken } from '../../lib/work/jobs/token.js'
-import { holds } from '../fixtures/holds.js'
-import { firstSeed, reveals, secretsFor } from '../fixtures/secrets.js'
+import { assertProperty } from '../fixtures/holds.js'
+import { firstSeed, revealsSecret, secretsFor } from '../fixtures/secrets.js'
 import { Crew } from '../work/fixtures/crew.js'
 import { misplace } from './fixtures/misplace.js'
 import { simulatedSubjects } from './fixtures/simulated-subjects.js'
@@ -27,11 +27,11 @@ t.test('a secret is redacted anywhere in a message, and redaction is idempotent'
     (text: string) => `open '/srv/app/${text.replaceAll('//', '/')}.tmp'`,
     (text: string) => JSON.stringify({ page: 'http://localhost/', value: text }),
   ]
-  holds(
+  assertProperty(
     fc.property(fc.nat(), fc.constantFrom(...wrappers), (seed, wrap) =>
       secretsFor(seed).every((secret) => {
         const redacted = redact(wrap(secret.text))
-        return !reveals(redacted, secret) && redact(redacted) === redacted
+        return !revealsSecret(redacted, secret) && redact(redacted) === redacted
       }),
     ),
   )

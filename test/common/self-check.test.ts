@@ -1,10 +1,10 @@
 import t from 'tap'
 import { enableSelfCheckFromEnv } from '../../lib/common/self-check.js'
 import { checks } from '../../lib/common/pure/checks.js'
-import { tune } from '../fixtures/checks.js'
+import { overrideChecks } from '../fixtures/checks.js'
 
 t.test('only TELEPATHINE_CHECKS=1 enables self-check mode', async (t) => {
-  tune(t, false)
+  overrideChecks(t, false)
   for (const env of [{}, { TELEPATHINE_CHECKS: '0' }]) enableSelfCheckFromEnv(env)
   t.equal(checks.isOn, false)
   enableSelfCheckFromEnv({ TELEPATHINE_CHECKS: '1' })

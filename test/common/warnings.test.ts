@@ -10,9 +10,9 @@ import {
   warnUnhandledError,
 } from '../../lib/common/warnings.js'
 import { Telepathine } from '../../lib/index.js'
-import { childEnv, transpiled } from '../fixtures/script.js'
+import { childEnv, loaderFlags } from '../fixtures/script.js'
 import { long } from '../fixtures/long.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
@@ -63,7 +63,7 @@ const lostJob: Report = {
   subject: 'mail',
   cause: 'gone',
   remedy: 'wait',
-  reportLostMessages: 'jobs',
+  lossKind: 'jobs',
 }
 const sumOf = (lines: string[]): number => lines.reduce((sum, line) => sum + Number(/(\d+)\)$/.exec(line)?.[1]), 0)
 
@@ -72,7 +72,7 @@ t.test('log messages about losses are rate-limited, and their counts add up by t
   const sim = new Simulation({ peers: 1, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
   await sim.run(100)
   const { reporter, problems } = getPeerPort(sim.peers[0])
-  const printed = await warningsOf(async () => {
+  const printed = await captureWarnings(async () => {
     for (let i = 0; i < 1_000; i++) reporter.report(lostJob)
     t.match(lines, { length: 1, 0: /: gone; wait \(ERR_STOPPED, lost jobs: 1\)$/ })
     t.match(problems.active, [{ kind: 'loss', cause: 'gone', remedy: 'wait' }])
@@ -84,14 +84,14 @@ t.test('log messages about losses are rate-limited, and their counts add up by t
   t.equal(sumOf(lines), 3_000)
   t.ok(lines.length < 110, 'many subjects share lines')
   t.equal(printed.length, lines.length)
-  t.strictSame([...problems.losses.values()], [{ what: 'jobs', code: 'ERR_STOPPED', count: 3_000 }])
+  t.strictSame([...problems.losses.values()], [{ what: 'jobs', code: 'ERR_STOPPED', recordReport: 3_000 }])
 })
 
 t.test('a process-wide warning reaches the logger once, even if it was issued before start()', async (t) => {
   const lines: string[] = []
   const peer = new Telepathine(0, [], { logger: { warn: (line) => lines.push(line), info() {} } })
   t.teardown(resetWarnings)
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     warnOnce('early', 'a is ignored')
     await peer.start().ready()
     for (let i = 0; i < 3; i++) warnOnce('late', 'b is ignored')
@@ -115,7 +115,7 @@ long('a process warns if it exits while ready() is waiting for start()', async (
     const cancelled = new Telepathine(0).start()
     await cancelled.stop()
     await cancelled.ready().catch(() => {})`
-  const args = [...transpiled, '--input-type=module', '--eval', source]
+  const args = [...loaderFlags, '--input-type=module', '--eval', source]
   // Use a clean environment, because on Node.js 26 tap adds --no-warnings to NODE_OPTIONS.
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
   t.match(stderr, /ready\(\) of 127\.0\.0\.1:4711 is waiting for start\(\), which was never called/)
@@ -132,7 +132,7 @@ long('a process warns if it exits while joined(), waitFor() or a stream is waiti
     void new Telepathine(4714).listen('e').next()
     await new Dispatcher(new Telepathine(4715)).waitFor('resize', { signal: AbortSignal.abort() }).catch(() => {})
     new Telepathine(4716).watch('unread')`
-  const args = [...transpiled, '--input-type=module', '--eval', source]
+  const args = [...loaderFlags, '--input-type=module', '--eval', source]
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
   t.strictSame(stderr.match(/\w+\(\) of \S+(?= is waiting for start)/g), [
     'joined() of 127.0.0.1:4711',
@@ -150,7 +150,7 @@ t.test('a process warning escapes control characters in an error message', async
       subject: 'mail',
       cause: 'dead',
       detail: '\u001b[2J\n',
-      reportLostMessages: 'dead_letters',
+      lossKind: 'dead_letters',
     })
     warnUnhandledError(new Error('\u001b[2J'))
   })

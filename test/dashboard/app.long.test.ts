@@ -10,7 +10,7 @@ import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { sampleFields, type LiveMessage } from '../../lib/http/live/protocol.js'
 import type { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type DispatcherOptions } from '../../lib/work/index.js'
-import { Script, top } from '../fixtures/script.js'
+import { Script, projectRoot } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from '../http/fixtures/ask.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
@@ -66,7 +66,7 @@ async function flaws(page: Page): Promise<string[]> {
 }
 
 t.test('the dashboard is smaller than 100 kB when gzipped', async (t) => {
-  const folder = join(top, 'dist/dashboard')
+  const folder = join(projectRoot, 'dist/dashboard')
   const files = readdirSync(folder).map((name) => readFileSync(join(folder, name)))
   const sum = files.reduce((bytes, file) => bytes + gzipSync(file, { level: 9 }).length, 0)
   t.ok(files.length >= 4)

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { KeyLimit } from '../../lib/entities/key-limit.js'
-import { holds } from '../fixtures/holds.js'
+import { assertProperty } from '../fixtures/holds.js'
 
 /** Adds one unit at a time until the key has no room left or has reached `most`. Returns the number added. */
 function fill(limit: KeyLimit, key: string, most = Infinity): number {
@@ -24,7 +24,7 @@ t.test('keys with one call each can fill the limit but not exceed it', async (t)
 })
 
 t.test('accepts everything within the limit, and never exceeds twice the limit', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.array(fc.tuple(fc.nat(9), fc.nat(60)), { maxLength: 100 }), (steps) => {
       const limit = new KeyLimit(100)
       return steps.every(([key, amount]) => {

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { hostTags, Placement, shardCount } from '../../lib/entities/placement.js'
+import { toHostTags, Placement, shardCount } from '../../lib/entities/placement.js'
 import { getServiceNames } from '../../lib/entities/wire.js'
 import { openQueue } from '../../lib/work/index.js'
 import { ServiceRegistry } from '../../lib/work/routing/service-registry.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { Cluster, counter, keysOf } from './fixtures/cluster.js'
 
 t.test('a join moves at most 1.5/n of the shards, and only to the new host', async (t) => {
@@ -17,7 +17,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
     registry.offer(peer, getServiceNames('room').hosts, {
       version: undefined,
       concurrency: 1,
-      tags: hostTags({ store: 'q', place: '', since: n, isReady: true }),
+      tags: toHostTags({ store: 'q', place: '', since: n, isReady: true }),
       durable: false,
     })
     const moved = owners().filter((owner, shard) => owner !== before[shard])
@@ -28,7 +28,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
 t.test('a host with a different queue or none owns no entities but can call, and all hosts warn', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const other = await openQueue('memory:')
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     cluster.install(cluster.sim.add(), other)
     cluster.options = { hasQueue: false }
     cluster.add()
@@ -56,7 +56,7 @@ t.test('a host with a copy of the queue gets no entities', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const peer = cluster.sim.add()
   cluster.queue.of(peer).place = 'another folder'
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     cluster.install(peer)
     await cluster.sim.run(500)
   })
@@ -71,7 +71,7 @@ t.test('a host with a copy of the queue gets no entities', async (t) => {
 async function withStandby(hasQueue = true) {
   const cluster = await Cluster.of(counter, { peers: 2, entities: { leaseMS: 1_000 } })
   const other = hasQueue ? await openQueue('memory:') : undefined
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     const { options } = cluster
     cluster.options = { ...options, hasQueue }
     cluster.install(cluster.sim.add(), other)
@@ -122,7 +122,7 @@ t.test('a standby host does not take over if the last host stops before its succ
   await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
   const added = tea.add()
   await sim.run(200)
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     cluster.add()
     t.equal(await cluster.until(added), 2)
     await sim.run(3_000)
@@ -150,7 +150,7 @@ async function withFirstQueue() {
   const cluster = await Cluster.of(counter, { peers: 1, hasQueue: false })
   const tea = cluster.at(0).get('tea')
   await cluster.until(tea.add())
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     cluster.install(cluster.sim.add(), cluster.queue)
     await cluster.sim.run(2_000)
   })
@@ -160,7 +160,7 @@ async function withFirstQueue() {
 t.test('a host without a queue drops its states with a warning if the other hosts have a queue', async (t) => {
   const { cluster, tea } = await withFirstQueue()
   t.equal(await cluster.until(tea.read()), 0)
-  const warnings = await warningsOf(() => cluster.until(cluster.at(0).stop()))
+  const warnings = await captureWarnings(() => cluster.until(cluster.at(0).stop()))
   t.match(warnings, [/is dropping its states of counter, because they are not copied into a queue/])
   t.equal(warnings.length, 1)
 })

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 
@@ -23,7 +23,7 @@ interface Machine {
   running: { readonly peer: Telepathine; readonly sync: FileSync } | undefined
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 for (const seed of [firstSeed, firstSeed + 1]) {
   t.test(`never loses file contents without reporting a conflict, with seed ${seed}`, async (t) => {

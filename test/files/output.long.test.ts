@@ -5,8 +5,8 @@ import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import * as present from '../../lib/files/index.js'
 import * as core from '../../lib/index.js'
-import { fileMs } from '../fixtures/limits.js'
-import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { mixedClusterReleases, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
@@ -62,7 +62,7 @@ async function scene(t: Test, files: Record<string, string>) {
   }
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 for (const isMoved of [false, true]) {
   t.test(`a rollback${isMoved ? ' in another directory' : ''} and a deletion override a stopped sender`, async (t) => {
@@ -215,7 +215,7 @@ t.test('keeps copies when a FileSync peer hands off its files', async (t) => {
   t.strictSame(removed, [])
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`sends files to and receives files from release ${version}`, async (t) => {
     const built = join(await releasedPackage(commit), 'dist/lib')
     const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library

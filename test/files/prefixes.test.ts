@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { FileInput, FileOutput, FileSync } from '../../lib/files/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { emptyFolder } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
 
@@ -22,7 +22,7 @@ for (const [First, Second, keyPrefix, name, count] of [
       writeFileSync(join(folder, 'x'), '')
       const first = await new First(peer, await emptyFolder(t), {}).ready()
       const open = (path: string) =>
-        warningsOf(async () => (await new Second(peer, path, { keyPrefix }).ready()).close())
+        captureWarnings(async () => (await new Second(peer, path, { keyPrefix }).ready()).close())
       t.equal((await open(join(folder, name))).filter((text) => text.includes('keyPrefix "file:"')).length, count)
       await first.close()
       t.strictSame(await open(await emptyFolder(t)), [], 'a closed folder does not count')

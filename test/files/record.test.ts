@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { isNewer, hasVersion, newestRecord, parseRecord, versionOf, type FileRecord } from '../../lib/files/record.js'
-import { holds } from '../fixtures/holds.js'
+import { assertProperty } from '../fixtures/holds.js'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
@@ -30,7 +30,7 @@ t.test('the later version wins, and a file wins over a deletion with the same ti
 t.test('the same version wins regardless of arrival order', async (t) => {
   const record = fc.record({ data: fc.uint8Array({ maxLength: 2 }), time: fc.integer({ min: 0, max: 2 }) })
   const some = fc.array(record, { minLength: 1, maxLength: 8 })
-  holds(
+  assertProperty(
     fc.property(some, fc.infiniteStream(fc.nat()), (records, dice) => {
       const shuffled = [...records].sort(() => ((dice.next().value as number) % 3) - 1)
       const [one, other] = [newestRecord(records), newestRecord(shuffled)]

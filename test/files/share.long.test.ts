@@ -15,7 +15,7 @@ import t from 'tap'
 import { randomChance, pick, seededRandom } from '../../lib/common/pure/random.js'
 import { Telepathine } from '../../lib/index.js'
 import { bundle } from '../fixtures/bundle.js'
-import { freePorts, Script, top } from '../fixtures/script.js'
+import { freePorts, Script, projectRoot } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 
@@ -43,7 +43,7 @@ t.test(`every write and deletion is replicated or reported, with seed ${seed}`, 
   const random = seededRandom(seed)
   const hub = await new Telepathine(0).start().ready()
   t.teardown(() => hub.stop())
-  const cache = join(top, 'node_modules/.cache/telepathine')
+  const cache = join(projectRoot, 'node_modules/.cache/telepathine')
   await mkdir(cache, { recursive: true })
   const built = await mkdtemp(join(cache, 'files-'))
   t.teardown(() => rm(built, { recursive: true }))

@@ -1,7 +1,7 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
-import { scriptFile, sourceOf, top, transpiled } from '../fixtures/script.js'
+import { scriptFile, entryPointUrl, projectRoot, loaderFlags } from '../fixtures/script.js'
 import { emptyFolder } from './fixtures/disk.js'
 
 const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'none', '/mnt']).status === 0
@@ -17,9 +17,9 @@ async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ 
     `import { execSync } from 'node:child_process'
     import { randomBytes } from 'node:crypto'
     import { existsSync, readdirSync, readFileSync, rmSync, statfsSync, utimesSync, writeFileSync } from 'node:fs'
-    import { Telepathine } from '${sourceOf('telepathine')}'
-    import { FileInput, FileOutput, FileSync } from '${sourceOf('telepathine/files')}'
-    import { until } from '${top}/test/fixtures/until.ts'
+    import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { FileInput, FileOutput, FileSync } from '${entryPointUrl('telepathine/files')}'
+    import { until } from '${projectRoot}/test/fixtures/until.ts'
     process.chdir(process.argv[2])
     execSync('mkdir source volume && echo stays > source/index && mount -t tmpfs -o size=4m none volume')
     const warnings = []
@@ -41,8 +41,8 @@ async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ 
     await Promise.all([a, b].map((peer) => peer.stop({ grace: 0 })))
     console.log(JSON.stringify({ result, warnings: warnings.join('\\n') }))`,
   )
-  const command = ['--mount', process.execPath, ...transpiled, file, await emptyFolder(t)]
-  const { stdout } = await promisify(execFile)('unshare', command, { cwd: top, timeout: 100_000 })
+  const command = ['--mount', process.execPath, ...loaderFlags, file, await emptyFolder(t)]
+  const { stdout } = await promisify(execFile)('unshare', command, { cwd: projectRoot, timeout: 100_000 })
   return JSON.parse(stdout) as { result: unknown; warnings: string }
 }
 

@@ -201,7 +201,7 @@ t.test('removes a recent partial file from a killed process after a minute', asy
   await writeFile(join(root, '.telepathine-partial-123456789012'), 'half')
   const clock = useFakeTimers({ now: Date.now(), toFake: ['setTimeout', 'Date'] })
   t.teardown(() => clock.restore())
-  await folder.removePartials([])
+  await folder.removeTempFiles([])
   t.equal((await readdir(root)).length, 1)
   clock.tick(61_000)
   await until(async () => (await readdir(root)).length === 0)

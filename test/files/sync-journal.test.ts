@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { SyncJournal } from '../../lib/files/sync-journal.js'
 import { journalPrefix } from '../../lib/files/name.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { emptyFolder } from './fixtures/disk.js'
 import { isWindows } from '../fixtures/platform.js'
 
@@ -43,7 +43,7 @@ t.test('reads format 1 and rejects newer formats', async (t) => {
 t.test("warns once and falls back to memory if the journal can't be stored", async (t) => {
   const state = join(await emptyFolder(t), 'file')
   await writeFile(state, '')
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     const journal = await open(state)
     await journal.set('a', { n: 1 })
     t.strictSame([...journal.entries], [['a', { n: 1 }]])
@@ -84,7 +84,7 @@ t.test("doesn't fall back to the working directory if HOME is empty", { skip: is
   const { HOME = '', XDG_STATE_HOME } = process.env
   t.teardown(() => void Object.assign(process.env, { HOME, XDG_STATE_HOME }))
   Object.assign(process.env, { HOME: '', XDG_STATE_HOME: '' })
-  const warnings = await warningsOf(
+  const warnings = await captureWarnings(
     async () => void (await SyncJournal.open('/homeless', 'test', undefined, () => true)),
   )
   t.match(warnings, { length: 1, 0: /no home directory/ })

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { FileInput, FileSync } from '../../lib/files/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
@@ -22,7 +22,7 @@ async function requestsPerFile(t: Test, count: number): Promise<number> {
   return requests / count
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test("file system requests per file don't grow with the size of the directory", async (t) => {
   const [few, many] = [await requestsPerFile(t, 20), await requestsPerFile(t, 200)]

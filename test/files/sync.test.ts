@@ -18,9 +18,9 @@ import t, { type Test } from 'tap'
 import { FileSync, type FileSyncOptions } from '../../lib/files/index.js'
 import type { PeerPort } from '../../lib/peer/port.js'
 import { long } from '../fixtures/long.js'
-import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
-import { stoppableTime } from '../fixtures/virtual-time.js'
+import { usePausableTime } from '../fixtures/virtual-time.js'
 import { emptyFolder, filesOf, swap, trashed } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 import { isWindows } from '../fixtures/platform.js'
@@ -68,7 +68,7 @@ async function begin(
 }
 
 /** Includes 1.2.0 because it is the last release whose journal and records don't track a version's ancestors. */
-const earlierReleases = releases.filter((each) => each.version === '1.2.0' || besideReleases.includes(each))
+const earlierReleases = releases.filter((each) => each.version === '1.2.0' || mixedClusterReleases.includes(each))
 
 /**
  * Adds peer `b` for use with an earlier release. Since 1.3.0, a release accepts only peers that have its own
@@ -211,7 +211,7 @@ t.test('treats replacing a file with an older one as a new change', async (t) =>
 })
 
 t.test("a remote change doesn't corrupt a file that is being written", async (t) => {
-  const withoutTime = stoppableTime(t)
+  const withoutTime = usePausableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   await withoutTime(async () => {
@@ -233,7 +233,7 @@ t.test("a remote change doesn't corrupt a file that is being written", async (t)
 })
 
 t.test("doesn't publish a truncated file that still has its old modification time", async (t) => {
-  const withoutTime = stoppableTime(t)
+  const withoutTime = usePausableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   const written: number[] = []
@@ -376,7 +376,7 @@ t.test('a deletion survives a restart while the other peer is offline', async (t
 })
 
 t.test('restores the files in a replaced directory, and keeps publishing its changes', async (t) => {
-  const withoutTime = stoppableTime(t)
+  const withoutTime = usePausableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(b.folder, 'x'), 'x')

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, swap, trashed } from './fixtures/disk.js'
 
@@ -57,7 +57,7 @@ class Desk {
   }
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test(`the trash contains every version that FileSync replaced, with seed ${seed}`, async (t) => {
   let state = seed * 7_919

@@ -7,7 +7,7 @@ import { formatReport } from '../../lib/common/warnings.js'
 import { SharedDirectory } from '../../lib/files/shared-directory.js'
 import { FileOutput, FileSync, type FileSyncOptions } from '../../lib/files/index.js'
 import { Trash, type TrashOwner } from '../../lib/files/trash.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { emptyFolder, filesOf, trashed } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
 import { isWindows } from '../fixtures/platform.js'
@@ -122,7 +122,7 @@ for (const Kind of [FileOutput, FileSync]) {
    * Receives two versions of a file and then its deletion, reopening the receiver for each. Resolves to the warnings.
    */
   const receive = (folder: string, options: Pick<FileSyncOptions, 'trash' | 'stateDirectory'>) =>
-    warningsOf(async () => {
+    captureWarnings(async () => {
       const peers = new Peers()
       const [a, b] = [peers.add('a'), peers.add('b')]
       for (const [index, record] of [{ data: '1' }, { data: '2' }, { deleted: true }].entries()) {
@@ -149,7 +149,7 @@ for (const Kind of [FileOutput, FileSync]) {
     writeFileSync(stateDirectory, '')
     const a = peers.add('a')
     a.set('file:x', { data: '1', time: 1 })
-    const warnings = await warningsOf(async () => {
+    const warnings = await captureWarnings(async () => {
       await using share = await new Kind(peers.add('b').peer, folder, { stateDirectory }).ready()
       a.set('file:x', { data: '2', time: 2 })
       await new Promise((resolve) => share.once('written', resolve))

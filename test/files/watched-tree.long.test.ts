@@ -1,7 +1,7 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { scriptFile, sourceOf, top, transpiled } from '../fixtures/script.js'
+import { scriptFile, entryPointUrl, projectRoot, loaderFlags } from '../fixtures/script.js'
 import { emptyFolder } from './fixtures/disk.js'
 
 const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'none', '/mnt']).status === 0
@@ -16,8 +16,8 @@ for (const [what, source, then] of [
     const file = await scriptFile(
       t,
       `import { execSync } from 'node:child_process'
-    import { Telepathine } from '${sourceOf('telepathine')}'
-    import { FileInput, FileSync } from '${sourceOf('telepathine/files')}'
+    import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { FileInput, FileSync } from '${entryPointUrl('telepathine/files')}'
     process.chdir(process.argv[2])
     const peer = await new Telepathine(0).start().ready()
     for (const Kind of [FileInput, FileSync]) {
@@ -31,8 +31,8 @@ for (const [what, source, then] of [
     }
     await peer.stop()`,
     )
-    const command = ['--mount', process.execPath, ...transpiled, file, await emptyFolder(t)]
-    const { stdout } = await promisify(execFile)('unshare', command, { cwd: top, timeout: 25_000 })
+    const command = ['--mount', process.execPath, ...loaderFlags, file, await emptyFolder(t)]
+    const { stdout } = await promisify(execFile)('unshare', command, { cwd: projectRoot, timeout: 25_000 })
     t.match(stdout, then === 'rmdir' ? /^ERR_STOPPED\n(ERR_DENIED\n)+$/ : /^(ERR_DENIED\n){2,}$/)
   })
 }

@@ -43,7 +43,7 @@ function decode(bytes: Uint8Array, { limitBytes, allowsCompression }: Settings, 
   }
   const usedCompression = decoder.savedBytes > 0 || frames.includes('ack')
   assert.ok(allowsCompression || !usedCompression, 'accepted compression without negotiation')
-  return { frames, savedBytes: decoder.savedBytes, outcome: reason ?? decoder.pending }
+  return { frames, savedBytes: decoder.savedBytes, outcome: reason ?? decoder.hasPartialFrame }
 }
 
 /** Checks that the result doesn't depend on where the stream is split, and returns it. */

@@ -1,7 +1,7 @@
 import sinon from 'sinon'
 import t from 'tap'
 import { PullResponse } from '../../lib/gossip/bulk/pull-response.js'
-import { Reassembler } from '../../lib/gossip/wire/pull.js'
+import { PullReassembler } from '../../lib/gossip/wire/pull.js'
 import { BlockCoverage } from './coverage.js'
 import { compressedStreams, readCompressedStream } from './frames.js'
 import { corpusOf, Crash, Fuzzer } from './fuzzer.js'
@@ -17,7 +17,7 @@ for (const [name, target] of Object.entries(targets)) {
 }
 
 t.test('fuzzing the pulls target reaches part reassembly and pull responses', async (t) => {
-  const spies = [sinon.spy(Reassembler.prototype, 'add'), sinon.spy(PullResponse.prototype, 'send')]
+  const spies = [sinon.spy(PullReassembler.prototype, 'add'), sinon.spy(PullResponse.prototype, 'send')]
   t.teardown(() => sinon.restore())
   new Fuzzer(targets['pulls']!, [], 1).run()
   for (const spy of spies) t.ok(spy.callCount > 5, `${spy.callCount} calls`)

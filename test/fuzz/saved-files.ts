@@ -44,7 +44,10 @@ export function loadSavedFile(bytes: Uint8Array): void {
   for (const table of store.all()) table.check()
   for (const name of peer.mapNames()) assert.equal([...peer.map(name).entries()].length, peer.map(name).size)
   for (const name of peer.counterNames()) assert.ok(Number.isFinite(peer.counter(name).value))
-  assert.ok(load(Buffer.concat([...new FileEncoder(parts, { run: 'fuzz', file: 0 }).snapshot()])), 'it can be saved')
+  assert.ok(
+    load(Buffer.concat([...new FileEncoder(parts, { run: 'fuzz', file: 0 }).encodeSnapshot()])),
+    'it can be saved',
+  )
 }
 
 function scan(file: Uint8Array, extraBytes: number): Frame[] {

@@ -7,10 +7,16 @@ import { offersNetworkKey } from '../../lib/net/auth/client-hello.js'
 import { decodeHello, encodeHello } from '../../lib/net/tcp/hello.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
 import { Seal } from '../../lib/net/auth/seal.js'
-import { preamble, sniff, sniffShared } from '../../lib/net/tcp/sniff.js'
+import { preamble, sniffProtocol, sniffSharedPort } from '../../lib/net/tcp/sniff.js'
 import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
-import { writeAttemptFields, CallFlag, callMessage, readCall } from '../../lib/work/wire/call-message.js'
-import { frameHead, MessageKind, readFrameHead, readMessages, serialsMessages } from '../../lib/work/wire/frame.js'
+import { writeAttemptFields, CallFlag, createCallMessage, readCall } from '../../lib/work/wire/call-message.js'
+import {
+  createFrameHead,
+  MessageKind,
+  readFrameHead,
+  readMessages,
+  createSerialListMessages,
+} from '../../lib/work/wire/frame.js'
 import { readHeader, splitIntoParts, writeHeader } from '../../lib/socketio/frame.js'
 import { MessageAssembler } from '../../lib/socketio/message-assembler.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
@@ -223,8 +229,8 @@ function readOpening(bytes: Uint8Array): void {
     }
     return verdict
   }
-  assert.ok(bytes.length < 8 || read(sniff) !== undefined)
-  assert.ok(bytes.length < 20_000 || read((part) => sniffShared(part, offersNetworkKey)) !== undefined)
+  assert.ok(bytes.length < 8 || read(sniffProtocol) !== undefined)
+  assert.ok(bytes.length < 20_000 || read((part) => sniffSharedPort(part, offersNetworkKey)) !== undefined)
 }
 
 /**
@@ -249,13 +255,19 @@ function seal(): (bytes: Uint8Array) => void {
 
 function workFrames(): Uint8Array[] {
   const text = (value: string): Buffer => Buffer.from(value)
-  const call = callMessage(0, text('service'), undefined, text('input'))
+  const call = createCallMessage(0, text('service'), undefined, text('input'))
   writeAttemptFields(call, 1, 0, 1_000)
-  const keyed = callMessage(CallFlag.keyed, text('s'), text('key'), undefined)
+  const keyed = createCallMessage(CallFlag.keyed, text('s'), text('key'), undefined)
   writeAttemptFields(keyed, 2, 0, 1_000)
-  const traced = callMessage(CallFlag.traced | CallFlag.keyed, text('s'), text('k'), text('input'), new Uint8Array(30))
-  const serials = serialsMessages(MessageKind.call, [{ serial: 1 }, { serial: 2 }])
-  return [Buffer.concat([frameHead(1, 2), call, keyed, traced, ...serials])]
+  const traced = createCallMessage(
+    CallFlag.traced | CallFlag.keyed,
+    text('s'),
+    text('k'),
+    text('input'),
+    new Uint8Array(30),
+  )
+  const serials = createSerialListMessages(MessageKind.call, [{ serial: 1 }, { serial: 2 }])
+  return [Buffer.concat([createFrameHead(1, 2), call, keyed, traced, ...serials])]
 }
 
 function readWork(bytes: Uint8Array): void {

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { EffectQueue } from '../../lib/gossip/effect-queue.js'
-import { tune } from '../fixtures/checks.js'
+import { overrideChecks } from '../fixtures/checks.js'
 
 t.test('effects are drained once, in the order they were added', async (t) => {
   const outbox = new EffectQueue()
@@ -36,7 +36,7 @@ t.test('sent messages are counted by traffic class, and draining does not reset 
 })
 
 t.test("a peer's pending deletions delay its own notices and joined, but not notices about other peers", async (t) => {
-  tune(t, true, { sliceSteps: 1 })
+  overrideChecks(t, true, { sliceSteps: 1 })
   const effects = new EffectQueue()
   const drained = (): string[] => effects.take().notices.map((notice) => Object.values(notice).join(' '))
   effects.notifyDeleted('a:1', ['x', undefined, 'y'])

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { ask, served } from './fixtures/ask.js'
 import { queued } from './fixtures/queued.js'
 
@@ -126,7 +126,7 @@ t.test('headers that have no effect cause a warning, and the task still runs', a
     [{ 'x-telepathine-durable': 'false', 'x-telepathine-attempts': '2' }, /-durable: false cannot .*-attempts/],
   ]
   for (const [headers, message] of odd) {
-    const warnings = await warningsOf(async () => {
+    const warnings = await captureWarnings(async () => {
       for (const json of [1, 2]) {
         t.match(await ask(peer, '/jobs/job', { method: 'POST', json, headers }), { status: 200, json })
       }
@@ -135,7 +135,7 @@ t.test('headers that have no effect cause a warning, and the task still runs', a
     t.match(warnings[0], message)
   }
   t.strictSame((await ask(peer, '/queues')).json, [])
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     const answer = await ask(peer, '/jobs/job', post(1, { ...durable, 'x-telepathine-target': peer.name }))
     t.match(answer, { status: 202, json: { durable: true } }, 'stored, because the client does not wait')
   })

@@ -33,7 +33,7 @@ t.test('the Host header must refer to this peer', async (t) => {
     'Peer.Example',
     '10.0.0.5',
   ]
-  for (const host of own) t.doesNotThrow(() => guard.checkSource(asking({ host }, '10.0.0.5')), host)
+  for (const host of own) t.doesNotThrow(() => guard.checkHostAndOrigin(asking({ host }, '10.0.0.5')), host)
   const foreign = [
     'evil.example',
     'evil.example:9000',
@@ -47,28 +47,28 @@ t.test('the Host header must refer to this peer', async (t) => {
   ]
   for (const host of foreign) {
     t.match(
-      refusalOf(() => guard.checkSource(asking({ host }, '10.0.0.5'))),
+      refusalOf(() => guard.checkHostAndOrigin(asking({ host }, '10.0.0.5'))),
       { status: 403, code: 'ERR_DENIED' },
       host,
     )
   }
   t.match(
-    refusalOf(() => guard.checkSource(asking({}))),
+    refusalOf(() => guard.checkHostAndOrigin(asking({}))),
     { status: 403 },
     'no host at all',
   )
-  t.doesNotThrow(() => guard.checkSource(asking({ host: '10.0.0.5' }, '::ffff:10.0.0.5')))
+  t.doesNotThrow(() => guard.checkHostAndOrigin(asking({ host: '10.0.0.5' }, '::ffff:10.0.0.5')))
 })
 
 t.test('cross-origin requests are rejected', async (t) => {
   const guard = new Guard(local)
   const host = 'localhost:9000'
   for (const origin of ['http://localhost:9000', 'https://localhost:9000']) {
-    t.doesNotThrow(() => guard.checkSource(asking({ host, origin })), origin)
+    t.doesNotThrow(() => guard.checkHostAndOrigin(asking({ host, origin })), origin)
   }
   for (const origin of ['http://evil.example', 'http://localhost', 'http://localhost:9001', 'null', '']) {
     t.match(
-      refusalOf(() => guard.checkSource(asking({ host, origin }))),
+      refusalOf(() => guard.checkHostAndOrigin(asking({ host, origin }))),
       { status: 403 },
       origin,
     )
@@ -79,11 +79,11 @@ t.test('origins whose host is in the pages option are allowed on any port, excep
   const guard = new Guard({ ...local, pages: ['proxy.example', 'localhost'] })
   const host = 'peer.example'
   for (const origin of ['https://proxy.example', 'http://Proxy.example:8080']) {
-    t.doesNotThrow(() => guard.checkSource(asking({ host, origin })), origin)
+    t.doesNotThrow(() => guard.checkHostAndOrigin(asking({ host, origin })), origin)
   }
   for (const origin of ['http://localhost:8080', 'http://proxy.example.evil', 'ftp://proxy.example', 'proxy.example']) {
     t.match(
-      refusalOf(() => guard.checkSource(asking({ host, origin }))),
+      refusalOf(() => guard.checkHostAndOrigin(asking({ host, origin }))),
       { status: 403 },
       origin,
     )

@@ -8,7 +8,7 @@ import { Exchange } from '../../lib/http/exchange.js'
 import { toJSON } from '../../lib/http/json.js'
 import { arrayChunks, arrayRecordChunks, objectChunks, type JSONChunks } from '../../lib/http/json-chunks.js'
 import { getPeerPort } from '../../lib/peer/port.js'
-import { holds } from '../fixtures/holds.js'
+import { assertProperty } from '../fixtures/holds.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from './fixtures/ask.js'
 
@@ -32,7 +32,7 @@ t.test("streamed fragments add up to the value's JSON, with keys in object prope
     item.filter((each) => each !== undefined),
     { minLength: 1, maxLength: 3 },
   )
-  holds(
+  assertProperty(
     fc.property(fc.string(), fc.array(fc.tuple(name, list)), (title, pairs) => {
       const lists = new Map(pairs)
       const pieces = arrayRecordChunks([...lists.keys(), 'a name that has left'], (each) => lists.get(each) ?? [])

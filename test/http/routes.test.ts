@@ -1,5 +1,5 @@
 import t from 'tap'
-import { RouteTable, routesOf, type Route } from '../../lib/http/routes.js'
+import { RouteTable, getRouteTable, type Route } from '../../lib/http/routes.js'
 import { Telepathine } from '../../lib/index.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 
@@ -37,9 +37,9 @@ t.test('a path is matched to its route and parameters', async (t) => {
 
 t.test('each peer has its own routes, which can be removed', async (t) => {
   const [one, other] = [getPeerPort(new Telepathine(1)), getPeerPort(new Telepathine(2))]
-  const off = routesOf(one).add([route('GET', '/x')])
-  t.equal(routesOf(one).all.length, 1)
-  t.equal(routesOf(other).all.length, 0)
+  const off = getRouteTable(one).add([route('GET', '/x')])
+  t.equal(getRouteTable(one).all.length, 1)
+  t.equal(getRouteTable(other).all.length, 0)
   off()
-  t.equal(routesOf(one).all.length, 0)
+  t.equal(getRouteTable(one).all.length, 0)
 })

@@ -2,25 +2,29 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
-import { top, transpiled } from '../fixtures/script.js'
+import { projectRoot, loaderFlags } from '../fixtures/script.js'
 import { testEnv } from '../runner/suites.js'
 import { missingPrerequisite, sandboxed } from './fixtures/sandbox.js'
 
 const missing = missingPrerequisite()
 const skip = missing !== undefined && `LEFT OUT: ${missing}; run .ci/deep kubernetes as root`
 
-t.setTimeout(fileMs)
-t.test('the manifests in docs/machines.md pass the operations scenarios', { skip, timeout: fileMs }, async (t) => {
-  const logs = join(top, '.tap/logs/kubernetes')
-  rmSync(logs, { recursive: true, force: true })
-  mkdirSync(logs, { recursive: true })
-  const release = await releasedPackage(releases.at(-1)!.commit)
-  const pattern = process.env['KUBERNETES_SCENARIOS'] ?? ''
-  const [command, ...args] = sandboxed(
-    [process.execPath, ...transpiled, join(import.meta.dirname, 'scenarios.ts'), logs, release, pattern],
-    { ...testEnv, TAP_TIMEOUT: String(fileMs / 1_000) },
-  )
-  await t.spawn(command, args, { timeout: fileMs }, 'on Kubernetes')
-})
+t.setTimeout(fileTimeoutMs)
+t.test(
+  'the manifests in docs/machines.md pass the operations scenarios',
+  { skip, timeout: fileTimeoutMs },
+  async (t) => {
+    const logs = join(projectRoot, '.tap/logs/kubernetes')
+    rmSync(logs, { recursive: true, force: true })
+    mkdirSync(logs, { recursive: true })
+    const release = await releasedPackage(releases.at(-1)!.commit)
+    const pattern = process.env['KUBERNETES_SCENARIOS'] ?? ''
+    const [command, ...args] = sandboxed(
+      [process.execPath, ...loaderFlags, join(import.meta.dirname, 'scenarios.ts'), logs, release, pattern],
+      { ...testEnv, TAP_TIMEOUT: String(fileTimeoutMs / 1_000) },
+    )
+    await t.spawn(command, args, { timeout: fileTimeoutMs }, 'on Kubernetes')
+  },
+)

@@ -1,10 +1,10 @@
 import t from 'tap'
-import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 
 t.test('with counterHandoff, a process that exits before joining logs the share growth warning', async (t) => {
   const path = await scriptFile(
     t,
-    `import { Telepathine } from '${sourceOf('telepathine')}'
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
     const options = { persistShared: process.argv[2], counterHandoff: true, maxSharedBytes: 1 << 16, logger: console }
     const peer = await new Telepathine(0, [], options).start().ready()
     for (let i = 0; i < 100; i++) peer.counter('views ' + i).add()

@@ -161,7 +161,7 @@ t.test('with counterHandoff, a lone short-lived process is warned as soon as it 
 t.test('the warning is logged once, and counted every two minutes until the shares are deleted', async (t) => {
   const { sim, warnings } = await start(2)
   const peer = sim.peers[0]!
-  const counted = sinon.spy(getPeerPort(peer).problems, 'count')
+  const counted = sinon.spy(getPeerPort(peer).problems, 'recordReport')
   const count = () => counted.args.filter(([{ subject }]) => subject === 'counter shares').length
   await restartUntilWarned({ sim, warnings })
   await sim.run(110_000)

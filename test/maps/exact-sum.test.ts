@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { ExactSum } from '../../lib/maps/exact-sum.js'
-import { holds } from '../fixtures/holds.js'
+import { assertProperty } from '../fixtures/holds.js'
 
 const sumOf = (terms: readonly number[]): number => terms.reduce((sum, term) => sum.add(term), new ExactSum()).value
 
@@ -11,7 +11,7 @@ t.test('the sum does not depend on the order of its terms', async () => {
     fc.double({ noNaN: true, noDefaultInfinity: true }),
     fc.integer().map((n) => n / 10),
   )
-  holds(
+  assertProperty(
     fc.property(fc.array(term, { maxLength: 12 }), (terms) => {
       for (const other of [terms.toReversed(), terms.toSorted((a, b) => a - b)])
         assert.ok(sumOf(other) === sumOf(terms))

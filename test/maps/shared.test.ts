@@ -2,7 +2,7 @@ import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { SharedRegistry } from '../../lib/maps/shared.js'
 import { getPeerPort } from '../../lib/peer/port.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
 /** Creates a peer with the given counters, and returns it with their tables. */
 function withCounters(...names: string[]) {
@@ -53,8 +53,8 @@ t.test('names that use nearly maxSharedBytes of memory cause a warning, but writ
     for (let i = 0; i < count; i++) peer.counter(`article ${i}`).add()
     for (let i = 0; i < 5_000; i++) peer.map(`only read ${i}`).get('key')
   }
-  t.strictSame(await warningsOf(add(1_500)), [])
-  t.match(await warningsOf(add(3_000)), [/names of shared maps and counters take over 786432 bytes/])
+  t.strictSame(await captureWarnings(add(1_500)), [])
+  t.match(await captureWarnings(add(3_000)), [/names of shared maps and counters take over 786432 bytes/])
   t.equal(peer.counter('article 2999').value, 1)
 })
 

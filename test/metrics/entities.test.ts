@@ -1,13 +1,13 @@
 import t from 'tap'
 import { entityFamilies } from '../../lib/metrics/entities.js'
 import { renderMetrics } from '../../lib/metrics/exposition.js'
-import { Families } from '../../lib/metrics/families.js'
+import { MetricFamilies } from '../../lib/metrics/families.js'
 import { lint, parse } from './fixtures/exposition.js'
 
 /** Returns the metric lines of a peer that hosts `count` entity types. */
 async function exposed(count: number): Promise<string[]> {
   const stats = { open: 4, waiting: 3, listeners: 2, shards: 1 }
-  const families = new Families()
+  const families = new MetricFamilies()
   families.add(entityFamilies(() => new Map(Array.from({ length: count }, (_, i) => [`type${i}`, () => stats]))))
   const { text } = await renderMetrics(families, false)
   t.strictSame(parse(text).flatMap(lint), [])

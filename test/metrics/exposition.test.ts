@@ -6,7 +6,7 @@ import { createAppMetrics } from '../../lib/apps/metrics.js'
 import { Distribution } from '../../lib/common/pure/distribution.js'
 import { entityFamilies } from '../../lib/metrics/entities.js'
 import { renderMetrics } from '../../lib/metrics/exposition.js'
-import { counter, Families, histogram, type Family } from '../../lib/metrics/families.js'
+import { counter, MetricFamilies, histogram, type Family } from '../../lib/metrics/families.js'
 import { EventLoopMonitor } from '../../lib/metrics/event-loop.js'
 import { peerFamilies } from '../../lib/metrics/peer.js'
 import { problemFamilies } from '../../lib/metrics/problems.js'
@@ -37,7 +37,7 @@ function everything(peer: object): Family[] {
 }
 
 async function exposed(families: readonly Family[], withProcess = false): Promise<Exposed[]> {
-  const all = new Families()
+  const all = new MetricFamilies()
   all.add(families)
   return parse((await renderMetrics(all, withProcess)).text)
 }
@@ -223,8 +223,8 @@ t.test('a restart keeps the creation time, which tells Grafana that the counters
 
 t.test('a loss with an unexpected code is exported too', async (t) => {
   const crew = await Crew.of(1)
-  getPeerPort(crew.peer(0)).problems.count({
-    reportLostMessages: 'files',
+  getPeerPort(crew.peer(0)).problems.recordReport({
+    lossKind: 'files',
     code: 'ERR_PORT',
     subject: '',
     cause: '',

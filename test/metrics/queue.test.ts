@@ -1,13 +1,13 @@
 import t from 'tap'
 import { renderMetrics } from '../../lib/metrics/exposition.js'
-import { Families } from '../../lib/metrics/families.js'
+import { MetricFamilies } from '../../lib/metrics/families.js'
 import { queueFamilies } from '../../lib/metrics/queue.js'
 import type { QueueInfo } from '../../lib/work/index.js'
 import { lint, parse } from './fixtures/exposition.js'
 
 /** Returns the values of the queue metrics, keyed by series. */
 async function exposed(found: Promise<readonly QueueInfo[] | undefined> | undefined): Promise<Map<string, number>> {
-  const families = new Families()
+  const families = new MetricFamilies()
   families.add(queueFamilies(() => found))
   const read = parse((await renderMetrics(families, false)).text)
   t.strictSame(read.flatMap(lint), [])

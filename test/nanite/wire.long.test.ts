@@ -3,12 +3,12 @@ import { pathToFileURL } from 'node:url'
 import t from 'tap'
 import * as presentCore from '../../lib/index.js'
 import * as presentNanite from '../../lib/nanite/index.js'
-import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 
 const present = { ...presentCore, ...presentNanite }
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   const folder = await releasedPackage(commit)
   const load = (path: string): Promise<object> => import(pathToFileURL(join(folder, 'dist/lib', path)).href)
   const released = { ...(await load('index.js')), ...(await load('nanite/index.js')) } as typeof present

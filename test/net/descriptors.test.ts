@@ -1,7 +1,7 @@
 import t from 'tap'
 import { descriptorShortage } from '../../lib/net/descriptors.js'
 import { isWindows } from '../fixtures/platform.js'
-import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 
 t.test('reports no shortage while file descriptors are available', async (t) => {
   t.equal(descriptorShortage(), undefined)
@@ -10,7 +10,7 @@ t.test('reports no shortage while file descriptors are available', async (t) => 
 t.test('a peer that only listens warns about EMFILE', { skip: isWindows && 'needs ulimit' }, async (t) => {
   const code = `
     import { openSync } from 'node:fs'
-    import { Telepathine } from '${sourceOf('telepathine')}'
+    import { Telepathine } from '${entryPointUrl('telepathine')}'
     await new Telepathine(0).start().joined()
     setInterval(() => {
       try {

@@ -23,7 +23,7 @@ import { localOptions, message, RecordingTransport } from './fixtures/recording-
 import { until } from '../fixtures/until.js'
 import { long } from '../fixtures/long.js'
 import { withIPv6First } from '../fixtures/machine.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
 await transportContract(() => new SocketTransport())
 
@@ -761,7 +761,7 @@ t.test('when localhost resolves to ::1 first', async (t) => {
 
   await t.test('listens only on ::1 and warns if the port is in use on 127.0.0.1', async (t) => {
     const other = await listening(t)
-    const warnings = await warningsOf(async () => {
+    const warnings = await captureWarnings(async () => {
       const a = await openTransport(t, { ...localhost, port: other.port })
       t.ok(await a.transport.reaches(`[::1]:${a.port}`))
     })

@@ -5,11 +5,11 @@ import JSON5 from 'json5'
 import t, { type Test } from 'tap'
 import { readConfig } from '../../lib/netcluster/index.js'
 import { socketPath } from '../../lib/netcluster/names.js'
-import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { socketFolder } from './fixtures/channels.js'
 
-const door = sourceOf('telepathine/netcluster')
+const door = entryPointUrl('telepathine/netcluster')
 const seed = join(import.meta.dirname, 'fixtures/seed')
 
 /** Runs a script from the original netcluster README, changing only its imports. */

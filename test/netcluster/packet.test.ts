@@ -11,7 +11,7 @@ import {
   parseMessageOffsets,
 } from '../../lib/netcluster/packet.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
-import { holds } from '../fixtures/holds.js'
+import { assertProperty } from '../fixtures/holds.js'
 
 function message(channel: string, event: string, data: unknown, broadcast = false): Uint8Array {
   const head = encodeHeader(channel, event, broadcast)
@@ -39,7 +39,7 @@ t.test('rejects malformed messages', async (t) => {
   t.equal(parseMessageOffsets(Buffer.of(frameKinds.message, 0, 0, 0, 1, 65, 0xc0)), undefined, 'no channel')
   t.equal(parseMessageOffsets(Buffer.of(frameKinds.message, 0, 1, 65, 0, 0, 0xc0)), undefined, 'no event')
   t.equal(parseMessageOffsets(Buffer.of(frameKinds.message, 2, 1, 65, 0, 1, 65, 0xc0)), undefined, 'unknown flags')
-  holds(
+  assertProperty(
     fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
       bytes[0] = frameKinds.message
       try {

@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { releases } from '../fixtures/release.js'
 import { mistakes, narrowings } from './surface/narrowings.js'
 import { surface, surfaceFile } from './surface/write.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const present = readFileSync(surfaceFile, 'utf8')
 

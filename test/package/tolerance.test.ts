@@ -8,9 +8,9 @@ import { NCAgent } from '../../lib/netcluster/index.js'
 import { Servent } from '../../lib/servent/index.js'
 import { createAdapter } from '../../lib/socketio/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
-import { enqueueSettings } from '../../lib/work/options.js'
+import { parseEnqueueSettings } from '../../lib/work/options.js'
 import { Simulation } from '../../simulation/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 
 const tenYears = 10 * 365 * 86_400_000
@@ -75,8 +75,8 @@ const calls: readonly Row[] = [
   ['gather for ten years', long, (scene) => work(scene, (w) => w.gather('echo', 1, { ttl: tenYears }).result())],
   ['waitFor for ten years', long, (scene) => work(scene, (w) => w.waitFor('echo', { timeout: tenYears }))],
   ['a grace of ten years', long, (scene) => work(scene, (w) => w.stop({ grace: tenYears }))],
-  ['a delay of ten years', long, () => enqueueSettings({ delay: tenYears }, 0, Date.now())],
-  ['a job that expires at 0', passed, () => enqueueSettings({ expiresAt: 0 }, 0, Date.now())],
+  ['a delay of ten years', long, () => parseEnqueueSettings({ delay: tenYears }, 0, Date.now())],
+  ['a job that expires at 0', passed, () => parseEnqueueSettings({ expiresAt: 0 }, 0, Date.now())],
   ['a mapper that waits ten years', long, ({ a, world }) => world.settle(new Mapper(a, { timeout: tenYears }).stop())],
   [
     'a servent job for ten years',
@@ -118,7 +118,7 @@ for (const [name, warning, call] of [...calls, ...unknownOptions]) {
   t.test(`${name} works as in earlier releases`, async (t) => {
     const world = new World()
     const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
-    const warnings = await warningsOf(() => call({ t, world, a, b }))
+    const warnings = await captureWarnings(() => call({ t, world, a, b }))
     t.equal(warnings.length, warning === undefined ? 0 : 1)
     if (warning !== undefined) t.match(warnings[0], warning)
     await world.stop()

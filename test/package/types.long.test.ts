@@ -3,12 +3,12 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import ts from 'typescript'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
-import { top } from '../fixtures/script.js'
+import { projectRoot } from '../fixtures/script.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const folder = join(import.meta.dirname, 'types')
 
@@ -16,7 +16,7 @@ const folder = join(import.meta.dirname, 'types')
  * Compiles files in the `types` directory, and returns the errors for each. Files whose content is given exist only in
  * memory.
  */
-function messages(files: ReadonlyMap<string, string | undefined>, sources = top): Map<string, string[]> {
+function messages(files: ReadonlyMap<string, string | undefined>, sources = projectRoot): Map<string, string[]> {
   const { config } = ts.readConfigFile(join(folder, 'tsconfig.json'), ts.sys.readFile) as { config: object }
   const { options } = ts.parseJsonConfigFileContent(config, ts.sys, folder)
   const paths = Object.entries(options.paths ?? {}).map(([name, [path = '']]): [string, string[]] => [
@@ -63,7 +63,7 @@ const mistakes: readonly (readonly [code: string, named: RegExp])[] = [
   [`work.enqueue('invoice', { custmer: 7 })`, /'custmer'.*'customer'/],
 ]
 
-const examples = ['README.md', ...readdirSync(join(top, 'docs')).map((file) => `docs/${file}`)]
+const examples = ['README.md', ...readdirSync(join(projectRoot, 'docs')).map((file) => `docs/${file}`)]
   .filter((path) => path.endsWith('.md'))
   .flatMap((path) => readPage(path).blocks.map((block) => ({ ...block, path })))
   .filter(({ language, info }) => language === 'ts' && !info.startsWith('not run'))

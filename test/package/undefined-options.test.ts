@@ -40,14 +40,14 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
     for (const now of [0, 900, 2_000]) detector.heartbeat(now)
     return detector.deadline(8)
   },
-  DispatcherOptions: work.dispatcherSettings,
-  ServeOptions: work.serviceSettings,
+  DispatcherOptions: work.parseDispatcherOptions,
+  ServeOptions: work.parseServeOptions,
   WithdrawOptions: work.readExplicitGrace,
-  CallOptions: work.callSettings,
-  TagChoice: (tags) => work.callSettings({ tags }),
-  GatherOptions: work.gatherSettings,
-  WaitOptions: work.waitSettings,
-  DeadOptions: work.deadSettings,
+  CallOptions: work.parseCallSettings,
+  TagChoice: (tags) => work.parseCallSettings({ tags }),
+  GatherOptions: work.parseGatherOptions,
+  WaitOptions: work.parseWaitOptions,
+  DeadOptions: work.parseDeadLetterOptions,
   QueueFaults: checkFaults,
   'FileInputOptions FileOutputOptions FileSyncOptions': (options) =>
     resolveFileConfig(options, Object.keys(options) as never[]),

@@ -5,8 +5,8 @@ import type { Gossip } from '../../lib/gossip/gossip.js'
 import type { GossipView } from '../../lib/gossip/views.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'
-import { tune } from '../fixtures/checks.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { overrideChecks } from '../fixtures/checks.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 import { long } from '../fixtures/long.js'
 
@@ -183,7 +183,7 @@ t.test('adopting a value is retried after ERR_OVERLOAD, but ERR_TOO_LARGE is rep
     gossip: gossip as Gossip,
     clock: world.clock,
     isRunning: () => true,
-    deletionStamp: () => 0,
+    getDeletionTimestamp: () => 0,
     onLocalWrite: () => undefined,
     onAdopted: () => undefined,
     onError: (error) => failed.push(error),
@@ -203,7 +203,7 @@ t.test('adopting a value is retried after ERR_OVERLOAD, but ERR_TOO_LARGE is rep
 })
 
 t.test('with many keys, an exact name is adopted immediately and a pattern incrementally', async (t) => {
-  tune(t, true, { sliceSteps: 10 })
+  overrideChecks(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   const keys = Array.from({ length: 100 }, (_, i) => `flag:${i}`)
@@ -223,7 +223,7 @@ t.test('with many keys, an exact name is adopted immediately and a pattern incre
 })
 
 t.test('stop() interrupts the adoption of matching keys, and a restart adopts the rest', async (t) => {
-  tune(t, true, { sliceSteps: 10 })
+  overrideChecks(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   for (let i = 0; i < 100; i++) a.set(`flag:${i}`, i)
@@ -250,7 +250,7 @@ long('a deletion survives a partition of under 24 hours; after a longer one, bot
       for (const peer of sim.peers) peer.believe('mode')
       a.set('mode', 'day')
       await sim.run(1_000)
-      const warnings = await warningsOf(async () => {
+      const warnings = await captureWarnings(async () => {
         sim.partition([0], [1])
         a.delete('mode')
         for (const index of [0, 1]) sim.pause(index, isAsleep ? hours * 3_600_000 : 0)
@@ -278,7 +278,7 @@ t.test('a believer that restarts after a day warns, and does not receive the sam
   sim.pause(0, 25 * 3_600_000)
   await sim.run(25 * 3_600_000 + 1)
   a.say('new')
-  const warnings = await warningsOf(() => sim.run(b.start() && 5_000))
+  const warnings = await captureWarnings(() => sim.run(b.start() && 5_000))
   t.match(warnings, [/for 25 hours: believed keys/])
   t.strictSame(sim.violations, [])
 })
@@ -291,13 +291,13 @@ t.test('a believer drops its value when a newer one exceeds its maxValueBytes', 
   a.set('mode', 'old')
   await world.until(() => b.get('mode') === 'old')
   a.set('mode', 'x'.repeat(5_000))
-  await warningsOf(() => world.run(100))
+  await captureWarnings(() => world.run(100))
   t.equal(b.get('mode'), undefined)
   await world.stop()
 })
 
 t.test('joined() waits until a wildcard pattern has adopted the existing keys', async (t) => {
-  tune(t, true, { sliceSteps: 10 })
+  overrideChecks(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   for (let i = 0; i < 100; i++) a.set(`flag:${i}`, i)

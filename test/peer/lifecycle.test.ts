@@ -2,7 +2,7 @@ import sinon from 'sinon'
 import t from 'tap'
 import { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'
-import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { MemoryTransport, World } from '../fixtures/world.js'
 
 t.test('a drain that was cut short by a plain stop() does not stop the restarted peer', async (t) => {
@@ -35,8 +35,8 @@ t.test('a failed start causes one unhandled rejection, unless the program handle
   const holder = await new Telepathine(0).start().ready()
   t.teardown(() => holder.stop())
   const code = `
-    import { Telepathine } from '${sourceOf('telepathine')}'
-    import { AppHost } from '${sourceOf('telepathine/apps')}'
+    import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { AppHost } from '${entryPointUrl('telepathine/apps')}'
     const ignore = () => {}
     const host = (peer) => new AppHost(peer, { data: process.argv[2] }).start()
     const programs = [${Object.keys(counts)

@@ -14,7 +14,7 @@ import { stampBytes } from '../../lib/peer/hybrid-logical-clock.js'
 import { decodeValue } from '../../lib/common/codec/values.js'
 import { withoutInterfaces } from '../fixtures/machine.js'
 import { certificatesOf } from '../fixtures/tls.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
 const nothing = (): void => undefined
 /** A custom transport, which doesn't support `network` or `tls`. */
@@ -175,7 +175,7 @@ t.test('errors about network keys and certificates do not leak secrets', async (
 t.test('bind defaults to all interfaces, with a warning, if the interfaces cannot be listed', async (t) => {
   withoutInterfaces(t)
   const address = '203.0.113.9'
-  const warnings = await warningsOf(() => t.equal(checkOptions({ address }).bind, '0.0.0.0'))
+  const warnings = await captureWarnings(() => t.equal(checkOptions({ address }).bind, '0.0.0.0'))
   t.match(warnings, [/cannot list .* listens on all of them: set bind, for example to 203\.0\.113\.9/])
   const unaffected = [
     {},
@@ -183,7 +183,7 @@ t.test('bind defaults to all interfaces, with a warning, if the interfaces canno
     { address, bind: address },
     { address, transport: someTransport },
   ]
-  t.strictSame(await warningsOf(() => unaffected.map((options) => checkOptions(options as never))), [])
+  t.strictSame(await captureWarnings(() => unaffected.map((options) => checkOptions(options as never))), [])
 })
 
 t.test('bind defaults to address if that is local, and to all interfaces otherwise', async (t) => {

@@ -1,11 +1,11 @@
 /** Tests short-lived scripts that send an event and then exit. */
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
-import { fileMs } from '../fixtures/limits.js'
-import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 async function runCommand(t: Test, code: string) {
   const server = await new Telepathine(0).start().joined()
@@ -14,8 +14,8 @@ async function runCommand(t: Test, code: string) {
   server.hear('c', (message) => heard.push(message))
   const file = await scriptFile(
     t,
-    `import { Telepathine } from '${sourceOf('telepathine')}'
-    import { pubsub } from '${sourceOf('telepathine/pubsub')}'
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { pubsub } from '${entryPointUrl('telepathine/pubsub')}'
     const peer = new Telepathine(0, ['${server.name}']).start()
     ${code}
     process.exit()`,

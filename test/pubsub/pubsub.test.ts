@@ -4,7 +4,7 @@ import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { pubsub } from '../../lib/pubsub/index.js'
 import { Simulation } from '../../simulation/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
 async function cluster(options: TelepathineOptions = {}) {
   const sim = new Simulation({ peers: 3, options })
@@ -98,9 +98,9 @@ t.test('an overload error suggests awaiting each publish(), and doing so avoids 
 
 t.test('publish() resolves with a warning if the message cannot be sent within 5 s', async (t) => {
   const { sim, a } = await cluster()
-  getPeerPort(a).markEvents = () => () => true
+  getPeerPort(a).trackUnsentEvents = () => () => true
   let isResolved = false
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     void pubsub(a)
       .publish('c')
       .then(() => (isResolved = true))

@@ -6,12 +6,12 @@ import tls from 'node:tls'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
-import { authority, certificate, type Issued, noOpenssl } from '../fixtures/issuer.js'
-import { fileMs } from '../fixtures/limits.js'
-import { presentPackage } from '../fixtures/release.js'
+import { authority, certificate, type IssuedCertificate, skipWithoutOpenssl } from '../fixtures/issuer.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { buildCurrentPackage } from '../fixtures/release.js'
 import { childEnv } from '../fixtures/script.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** The plaintext exchange that each kind of server performs before the TLS handshake. */
 const preludes = {
@@ -21,7 +21,7 @@ const preludes = {
 }
 
 /** Starts a server that only presents its TLS certificate, and returns its URL. */
-async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: Issued): Promise<string> {
+async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: IssuedCertificate): Promise<string> {
   const server = createServer((socket) =>
     preludes[scheme](socket, () =>
       new tls.TLSSocket(socket, { isServer: true, cert, key }).on('error', () => undefined).resume(),
@@ -33,10 +33,11 @@ async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: 
   return `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}${query}`
 }
 
-const skip = 'setDefaultCACertificates' in tls ? noOpenssl : 'this Node.js cannot change its default authorities'
+const skip =
+  'setDefaultCACertificates' in tls ? skipWithoutOpenssl : 'this Node.js cannot change its default authorities'
 
 t.test('the error for an untrusted server certificate', { skip }, async (t) => {
-  const entry = pathToFileURL(join(await presentPackage(t), 'dist/lib/work/index.js'))
+  const entry = pathToFileURL(join(await buildCurrentPackage(t), 'dist/lib/work/index.js'))
   const [root, other] = [authority('root'), authority('other')]
   const folder = t.testdir({ root: root.cert, other: other.cert })
   const [rootFile, otherFile] = [join(folder, 'root'), join(folder, 'other')]

@@ -8,7 +8,7 @@ import t from 'tap'
 import { open } from '../../lib/queue/amqp/engine.js'
 import { open as openJetStream } from '../../lib/queue/jetstream/engine.js'
 import { openQueue, Queue } from '../../lib/work/index.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { onCallContract } from '../work/fixtures/on-call-contract.js'
 import { scheduleContract } from '../work/fixtures/schedule-contract.js'
@@ -20,7 +20,7 @@ import { missing, nats, rabbit, type Server } from './fixtures/servers.js'
 import { valueContract } from './fixtures/value-contract.js'
 import type { TestQueue } from './fixtures/workshop.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 2
 
 /** All tests can share one queue, because each uses its own job names. */

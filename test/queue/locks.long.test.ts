@@ -1,9 +1,9 @@
 import t from 'tap'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { faultsOf, runRounds } from './fixtures/rounds.js'
 import { missing } from './fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 for (const engine of ['file', 'nats'] as const) {
   const skip = engine === 'nats' && (missing('nats-server') ?? false)

@@ -4,7 +4,7 @@ import t from 'tap'
 import type { LockRequest } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
 import { type LockOptions, openQueue } from '../../lib/work/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { folder, peerWith } from '../work/fixtures/queued.js'
 import { VirtualClock } from '../work/fixtures/ticks.js'
 import { lockContract } from './fixtures/lock-contract.js'
@@ -60,6 +60,6 @@ t.test('the error for an engine without locks lists the engines that support the
 t.test('a lock name with a lone surrogate works, with a warning', async (t) => {
   const queue = await memoryQueue().open()
   t.teardown(() => queue.close())
-  t.strictSame(await warningsOf(() => queue.lock('\ud83d\ude00', () => 1)), [])
-  t.match(await warningsOf(() => queue.lock('\ud83d', () => 1)), [/lone surrogate/])
+  t.strictSame(await captureWarnings(() => queue.lock('\ud83d\ude00', () => 1)), [])
+  t.match(await captureWarnings(() => queue.lock('\ud83d', () => 1)), [/lone surrogate/])
 })

@@ -1,13 +1,13 @@
 import t, { type Test } from 'tap'
 import type { Delivery, Engine, NewJob } from '../../lib/queue/engine.js'
 import { schemaSql } from '../../lib/queue/postgres/schema.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, sql } from './fixtures/postgres.js'
 import { earlier, failure, job, receiving, success, TestSchema } from './postgres/fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const tokensOf = (received: readonly Delivery[]): string[] => received.map(({ token }) => token)
 const begin = (engine: Engine, delivery: Delivery | undefined) => engine.control?.begin(delivery!)

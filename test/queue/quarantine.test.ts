@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { Dispatcher, EnqueueOptions } from '../../lib/work/index.js'
 import { long } from '../fixtures/long.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { forEver, queuedCrew } from '../work/fixtures/simulated.js'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
@@ -80,7 +80,7 @@ for (const [workers, killsInMs, healthyMs, test] of [
 
 t.test('quarantined jobs start one at a time across all names, with a single warning', async (t) => {
   const { sim, begun, serve } = await afterCrashes([['a'], ['b'], ['a'], ['b', { priority: 1 }]])
-  const warnings = await warningsOf(() => (serve(1, 100), sim.run(1_000)))
+  const warnings = await captureWarnings(() => (serve(1, 100), sim.run(1_000)))
   t.strictSame(
     begun,
     [3, 0, 1, 2].map((input, at) => [input, 100 * at]),

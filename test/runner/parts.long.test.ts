@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { isAlive } from '../cli/fixtures/demo.js'
 import { emptyFolder } from '../files/fixtures/disk.js'
-import { fileMs } from '../fixtures/limits.js'
-import { top } from '../fixtures/script.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { projectRoot } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const script = `set -euo pipefail
 source .ci/steps.sh
@@ -26,9 +26,9 @@ const all = ['cost', 'search-a', 'search-b']
 async function repository(t: Test) {
   const cwd = await emptyFolder(t)
   for (const path of ['.ci', '.gitignore', 'package.json', 'test/runner']) {
-    cpSync(join(top, path), join(cwd, path), { recursive: true })
+    cpSync(join(projectRoot, path), join(cwd, path), { recursive: true })
   }
-  symlinkSync(join(top, 'node_modules'), join(cwd, 'node_modules'))
+  symlinkSync(join(projectRoot, 'node_modules'), join(cwd, 'node_modules'))
   const env = { PATH: process.env['PATH'], HOME: cwd }
   const git = (...args: string[]) =>
     execFileSync('git', ['-c', 'user.name=test', '-c', 'user.email=test@localhost', ...args], { cwd, env })

@@ -1,10 +1,10 @@
 /** Reads the TAP output of one test process. */
 
 /** A process that runs several files prints a TAP comment with this prefix and the path before each file. */
-export const fileMark = 'file: '
+export const fileMarker = 'file: '
 
 /** A skip reason with this prefix means that the test needs something that isn't installed. */
-const leftOutMark = 'LEFT OUT'
+const missingDependencyPrefix = 'LEFT OUT'
 
 export interface Failure {
   /** The file, the enclosing tests and the assertion. */
@@ -46,10 +46,10 @@ export class Report {
     const depth = Math.floor(indent / 4)
     if (text === '---' && indent % 4 === 2) {
       this.#diagnostics = { end: `${' '.repeat(indent)}...`, lines: this.#lastFailure?.details ?? [] }
-    } else if (line.startsWith(`# ${fileMark}`)) {
+    } else if (line.startsWith(`# ${fileMarker}`)) {
       // Don't attribute the startup time of the process to any file.
       if (this.#file.endsWith('.ts')) this.times.set(this.#file, nowMs - this.#sinceMs)
-      this.#file = line.slice(2 + fileMark.length)
+      this.#file = line.slice(2 + fileMarker.length)
       this.#sinceMs = nowMs
     } else if (text.startsWith('# Subtest')) {
       this.#open.splice(depth, Infinity, { name: text.replace(/^# Subtest:? ?/, ''), failures: this.failures.length })
@@ -82,7 +82,7 @@ export class Report {
     if (reason !== undefined) {
       // A run of the long cases filters out the quick tests in the same files. Don't count those as skipped.
       if (reason !== 'filter: only') this.skipped++
-      if (reason.startsWith(leftOutMark)) this.leftOut.push(this.#nameOf(message))
+      if (reason.startsWith(missingDependencyPrefix)) this.leftOut.push(this.#nameOf(message))
     } else if (text.startsWith('ok')) {
       if (closed === undefined) this.passed++
     } else if (closed === undefined || closed.failures === this.failures.length) {

@@ -18,23 +18,23 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { fileMs, silenceMs } from '../fixtures/limits.js'
-import { transpiled } from '../fixtures/script.js'
+import { fileTimeoutMs, noOutputTimeoutMs } from '../fixtures/limits.js'
+import { loaderFlags } from '../fixtures/script.js'
 import { Progress } from './progress.js'
 import { Report } from './report.js'
 import { forceCompression, readSavings } from './savings.js'
 import { selectTests } from './selection.js'
 import {
-  crowds,
-  filesOf,
-  folderOf,
-  groupsOf,
+  cpuHeavyFiles,
+  getSuiteFiles,
+  getTopLevelDir,
+  groupByProcess,
   hasLongCases,
   quickFiles,
-  sourcesIn,
+  listSourceFiles,
   testEnv,
-  top,
-  webFolders,
+  projectRoot,
+  httpDependentDirs,
 } from './suites.js'
 import { transpileAll } from './transpile/cache.mjs'
 
@@ -49,7 +49,7 @@ interface Job {
  * V8 flags for short runs. Quick tests finish before inlining pays off, and the other jobs leave no spare core for
  * garbage collection.
  */
-const briefRuns = [
+const shortRunV8Flags = [
   '--no-turbo-inlining',
   '--min-semi-space-size=32',
   '--initial-old-space-size=512',
@@ -57,36 +57,36 @@ const briefRuns = [
   '--single-threaded-gc',
 ]
 /** Maximum number of failures per process that are printed with diagnostics. */
-const detailedFailures = 10
+const maxDetailedFailures = 10
 /** The maximum number of omitted long test files to list. */
 const maxListedFiles = 10
-const logs = '.tap/logs'
+const logDir = '.tap/logs'
 
 const { values: options, positionals } = readArguments()
 const names = positionals.length > 0 ? positionals : ['quick']
 // Quick tests run two processes per core, because half of them mostly wait, whereas long tests spawn their own
 // processes. The total is capped because `freePorts` has only twelve port ranges.
-const perCore = names.join() === 'quick' ? 2 : 1
-const slots = Number(options.jobs ?? Math.min(availableParallelism() * perCore, 8))
+const processesPerCore = names.join() === 'quick' ? 2 : 1
+const slots = Number(options.jobs ?? Math.min(availableParallelism() * processesPerCore, 8))
 if (!Number.isInteger(slots) || slots < 1) exitWithUsageError(`--jobs must be a positive integer, got ${options.jobs}`)
 
 // npm runs scripts in the project root, and records where it was called.
 const callerDir = process.env['INIT_CWD'] ?? process.cwd()
-process.chdir(top)
-mkdirSync(logs, { recursive: true })
-if (options.compress) forceCompression(join(top, logs, 'savings.txt'))
-const waiting = jobsForArguments()
+process.chdir(projectRoot)
+mkdirSync(logDir, { recursive: true })
+if (options.compress) forceCompression(join(projectRoot, logDir, 'savings.txt'))
+const pendingJobs = jobsForArguments()
 const reports: Report[] = []
 const progress = new Progress(
   process.stdout,
   reports,
-  waiting.reduce((sum, { files }) => sum + files.length, 0),
+  pendingJobs.reduce((sum, { files }) => sum + files.length, 0),
 )
 const running: (Job | undefined)[] = []
-await transpileAll(['lib', 'simulation', 'test'].flatMap(sourcesIn).map((file) => pathToFileURL(file).href))
+await transpileAll(['lib', 'simulation', 'test'].flatMap(listSourceFiles).map((file) => pathToFileURL(file).href))
 await Promise.all(
   Array.from({ length: slots }, async (_, slot) => {
-    for (let job = next(slot); job !== undefined; job = next(slot)) await run(job, slot)
+    for (let job = takeNextJob(slot); job !== undefined; job = takeNextJob(slot)) await run(job, slot)
   }),
 )
 progress.end()
@@ -114,7 +114,7 @@ function exitWithUsageError(message: string): never {
 
 /** Returns the jobs for the suites among the arguments, followed by those for the files that the others select. */
 function jobsForArguments(): Job[] {
-  const suiteJobs = names.map((name) => jobsOf(name))
+  const suiteJobs = names.map((name) => jobsForSuite(name))
   const selections = names
     .filter((_, i) => suiteJobs[i]!.length === 0)
     .map(
@@ -134,7 +134,7 @@ function jobsForArguments(): Job[] {
     const list = [...omitted.slice(0, maxListedFiles), ...more].join('\n  ')
     console.log(`These long tests also match, but only run if you name them:\n  ${list}\n`)
   }
-  const shared = sharedJobs('selected', remaining('shared'), ...briefRuns, 'test/quick.ts')
+  const shared = sharedJobs('selected', remaining('shared'), ...shortRunV8Flags, 'test/quick.ts')
   return [...suiteJobs.flat(), ...shared, ...[...separate].map(fileJob)]
 }
 
@@ -142,20 +142,20 @@ function jobsForArguments(): Job[] {
  * Takes the first job that can start. CPU-heavy files never run concurrently, so if only those are left, one slot runs
  * them all.
  */
-function next(slot: number): Job | undefined {
-  const isCrowd = (job?: Job): boolean => job !== undefined && crowds.includes(job.name)
-  const isCrowded = running.some((job, other) => other !== slot && isCrowd(job))
-  const at = waiting.findIndex((job) => !(isCrowded && isCrowd(job)))
-  return (running[slot] = at < 0 ? undefined : waiting.splice(at, 1)[0])
+function takeNextJob(slot: number): Job | undefined {
+  const isCpuHeavy = (job?: Job): boolean => job !== undefined && cpuHeavyFiles.includes(job.name)
+  const isCpuHeavyRunning = running.some((job, other) => other !== slot && isCpuHeavy(job))
+  const at = pendingJobs.findIndex((job) => !(isCpuHeavyRunning && isCpuHeavy(job)))
+  return (running[slot] = at < 0 ? undefined : pendingJobs.splice(at, 1)[0])
 }
 
 /** Returns the jobs of a suite, or none if there is no such suite. */
-function jobsOf(name: string, quick = quickFiles()): Job[] {
+function jobsForSuite(name: string, quick = quickFiles()): Job[] {
   if (name === 'web') return webJobs()
-  if (name === 'quick') return sharedJobs(name, quick, ...briefRuns, 'test/quick.ts')
+  if (name === 'quick') return sharedJobs(name, quick, ...shortRunV8Flags, 'test/quick.ts')
   if (name === 'cases') return sharedJobs(name, quick.filter(hasLongCases), 'test/quick.ts', '--long')
-  const jobs = filesOf(name).map(fileJob)
-  return name === 'long' ? [...jobsOf('cases'), ...jobs] : jobs
+  const jobs = getSuiteFiles(name).map(fileJob)
+  return name === 'long' ? [...jobsForSuite('cases'), ...jobs] : jobs
 }
 
 function fileJob(file: string): Job {
@@ -163,39 +163,39 @@ function fileJob(file: string): Job {
 }
 
 function webJobs(): Job[] {
-  const files = quickFiles().filter((file) => webFolders.includes(folderOf(file)))
-  return ['quick', 'cases'].flatMap((name) => jobsOf(name, files))
+  const files = quickFiles().filter((file) => httpDependentDirs.includes(getTopLevelDir(file)))
+  return ['quick', 'cases'].flatMap((name) => jobsForSuite(name, files))
 }
 
 function sharedJobs(suite: string, files: readonly string[], ...command: string[]): Job[] {
-  return groupsOf(files).map(([group, dirs]) => ({
+  return groupByProcess(files).map(([group, dirs]) => ({
     name: `${suite}/${group}`,
     args: [...command, ...dirs],
-    files: files.filter((file) => dirs.includes(folderOf(file))),
+    files: files.filter((file) => dirs.includes(getTopLevelDir(file))),
   }))
 }
 
 async function run({ name, args, files }: Job, slot: number): Promise<void> {
-  const beganMs = performance.now()
-  const report = new Report(name, beganMs)
+  const startedAt = performance.now()
+  const report = new Report(name, startedAt)
   reports.push(report)
-  const path = join(logs, `${name.replaceAll(/[/\\]/g, '-')}.tap`)
+  const path = join(logDir, `${name.replaceAll(/[/\\]/g, '-')}.tap`)
   const log = createWriteStream(path)
   // `TAP_JOB_ID` selects a port range, and includes the process ID so that two runners are unlikely to share one.
   // `XDG_STATE_HOME` keeps the journals of file receivers out of the home directory.
-  const own = { TAP_JOB_ID: String(process.pid + slot), XDG_STATE_HOME: join(top, '.tap/state') }
+  const own = { TAP_JOB_ID: String(process.pid + slot), XDG_STATE_HOME: join(projectRoot, '.tap/state') }
   const selection = { TELEPATHINE_TEST_FILES: files.join('\n') }
-  const env = { TAP_TIMEOUT: String(fileMs / 1_000), ...process.env, ...testEnv, ...own, ...selection }
-  const child = spawn(process.execPath, [...transpiled, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] })
+  const env = { TAP_TIMEOUT: String(fileTimeoutMs / 1_000), ...process.env, ...testEnv, ...own, ...selection }
+  const child = spawn(process.execPath, [...loaderFlags, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] })
   let stderr = ''
   let hang: string | undefined
   const silence = setTimeout(() => {
-    hang = `SIGKILL after ${silenceMs / 1_000} s without output`
+    hang = `SIGKILL after ${noOutputTimeoutMs / 1_000} s without output`
     child.kill('SIGKILL')
     // A process that the test left behind may hold the pipes open.
     child.stdout.destroy()
     child.stderr.destroy()
-  }, silenceMs)
+  }, noOutputTimeoutMs)
   createInterface({ input: child.stdout }).on('line', (line) => {
     silence.refresh()
     log.write(`${line}\n`)
@@ -213,8 +213,8 @@ async function run({ name, args, files }: Job, slot: number): Promise<void> {
   const { passed, failures } = report
   const outcome = failures.length === 0 ? 'ok    ' : 'FAILED'
   progress.erase()
-  console.log(`${outcome} ${seconds(performance.now() - beganMs)}  ${name}: ${passed} passed`)
-  for (const { name, details } of failures.slice(0, detailedFailures)) {
+  console.log(`${outcome} ${seconds(performance.now() - startedAt)}  ${name}: ${passed} passed`)
+  for (const { name, details } of failures.slice(0, maxDetailedFailures)) {
     console.log(`\n${[name, ...details.slice(0, 80)].map((line) => line.slice(0, 400)).join('\n    ')}`)
   }
   if (failures.length > 0) console.log(`${stderr}\nAll output is in ${path}\n`)

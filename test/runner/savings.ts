@@ -7,20 +7,20 @@ export type SecurityMode = (typeof modes)[number]
 /**
  * The environment variable with the path of the savings file. `transpile/loader.mjs` forces compression if it is set.
  */
-const variable = 'TELEPATHINE_TEST_SAVINGS'
+const savingsEnvVar = 'TELEPATHINE_TEST_SAVINGS'
 
 /** Forces compression in the processes that this one starts, and in their children. */
 export function forceCompression(savingsFile: string): void {
   writeFileSync(savingsFile, '')
-  process.env[variable] = savingsFile
+  process.env[savingsEnvVar] = savingsFile
 }
 
 export function recordSavings(mode: SecurityMode, bytes: number): void {
-  if (bytes > 0) appendFileSync(process.env[variable]!, `${mode}:${bytes}\n`)
+  if (bytes > 0) appendFileSync(process.env[savingsEnvVar]!, `${mode}:${bytes}\n`)
 }
 
 export function readSavings(): { mode: SecurityMode; bytes: number }[] {
-  const records = readFileSync(process.env[variable]!, 'utf8')
+  const records = readFileSync(process.env[savingsEnvVar]!, 'utf8')
     .split('\n')
     .map((line) => line.split(':'))
   return modes.map((mode) => ({

@@ -1,19 +1,23 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
-import { transpiled } from '../fixtures/script.js'
+import { loaderFlags } from '../fixtures/script.js'
 import { selectTests } from './selection.js'
-import { isLong, quickFiles, sourcesIn, top } from './suites.js'
+import { isLong, quickFiles, listSourceFiles, projectRoot } from './suites.js'
 
 const quickTestsIn = (dir: string): string[] => quickFiles().filter((file) => file.startsWith(`${dir}/`))
 
 t.test('a test file runs in its own process, however its path is written', async (t) => {
   const file = 'test/gossip/membership/ring.test.ts'
   const expected = { separate: [file], shared: [], omitted: [] }
-  for (const path of [file, `./${file}`, join(top, file), file.replaceAll('/', '\\')]) {
+  for (const path of [file, `./${file}`, join(projectRoot, file), file.replaceAll('/', '\\')]) {
     t.strictSame(selectTests(path), expected, path)
   }
-  t.strictSame(selectTests('membership/ring.test.ts', join(top, 'test/gossip')), expected, 'relative to the caller')
+  t.strictSame(
+    selectTests('membership/ring.test.ts', join(projectRoot, 'test/gossip')),
+    expected,
+    'relative to the caller',
+  )
 })
 
 t.test('a test or source directory selects the quick tests in it', async (t) => {
@@ -61,7 +65,7 @@ t.test('a source file without a test of its own selects the tests of its directo
 
 t.test('every source file of the library selects a test', async (t) => {
   t.strictSame(
-    sourcesIn('lib').filter((file) => selectTests(file) === undefined),
+    listSourceFiles('lib').filter((file) => selectTests(file) === undefined),
     [],
   )
 })
@@ -79,8 +83,8 @@ t.test('the runner explains a bad argument without a stack trace, and runs nothi
     [['--jobs', '0'], /^--jobs must be a positive integer, got 0\n$/],
     [['--nope'], /^Unknown option '--nope'/],
   ] as const) {
-    const result = spawnSync(process.execPath, [...transpiled, 'test/runner/run.ts', ...args], {
-      cwd: top,
+    const result = spawnSync(process.execPath, [...loaderFlags, 'test/runner/run.ts', ...args], {
+      cwd: projectRoot,
       encoding: 'utf8',
     })
     t.match(result, { status: 2, stdout: /^$/, stderr: message })

@@ -1,7 +1,7 @@
 /** Finds the test files for an argument of `npm test` that isn't a suite. */
 import { readFileSync, realpathSync, statSync } from 'node:fs'
 import { join, posix, relative, resolve, sep } from 'node:path'
-import { isLong, testFiles, top } from './suites.js'
+import { isLong, testFiles, projectRoot } from './suites.js'
 
 export interface Selection {
   /** Files that get a process of their own, which also runs their long cases. */
@@ -19,7 +19,7 @@ export interface Selection {
  * @param cwd the directory that relative paths are tried in first, before the project root
  * @returns undefined if no test matches
  */
-export function selectTests(argument: string, cwd = top): Selection | undefined {
+export function selectTests(argument: string, cwd = projectRoot): Selection | undefined {
   const path = findPath(argument, cwd)
   if (path?.endsWith('.test.ts')) return { separate: [path], shared: [], omitted: [] }
   const files = path === undefined ? testsNamed(argument) : testsForPath(path)
@@ -35,8 +35,8 @@ function findPath(argument: string, cwd: string): string | undefined {
   const name = argument.replaceAll('\\', '/')
   // Import specifiers end in `.js`, and `npm test` lists files relative to the root.
   const names = [name, name.replace(/\.js$/, '.ts'), `${name}.ts`]
-  const found = [cwd, top].flatMap((base) => names.map((each) => resolve(base, each))).find(exists)
-  return found && relative(top, realpathSync.native(found)).replaceAll(sep, '/')
+  const found = [cwd, projectRoot].flatMap((base) => names.map((each) => resolve(base, each))).find(exists)
+  return found && relative(projectRoot, realpathSync.native(found)).replaceAll(sep, '/')
 }
 
 function exists(path: string): boolean {
@@ -54,7 +54,7 @@ function testsNamed(part: string): string[] {
 }
 
 function testsForPath(path: string): string[] {
-  if (statSync(resolve(top, path)).isFile()) return /\.[cm]?[jt]sx?$/.test(path) ? testsForModule(path) : []
+  if (statSync(resolve(projectRoot, path)).isFile()) return /\.[cm]?[jt]sx?$/.test(path) ? testsForModule(path) : []
   if (path === '' || path === 'lib') return testFiles()
   const below = testsBelow(toTestPath(path))
   return below.length > 0 || path.startsWith('test/') ? below : nearestTests(toTestPath(path))
@@ -105,10 +105,12 @@ const importsByFile = new Map<string, string[]>()
 function importsOf(file: string): string[] {
   let files = importsByFile.get(file)
   if (files === undefined) {
-    const text = readFileSync(join(top, file), 'utf8')
+    const text = readFileSync(join(projectRoot, file), 'utf8')
     files = Array.from(text.matchAll(/^import (?!type )[^']*'(\.[^']+)'/gm), ([, name]) => {
       const path = posix.join(posix.dirname(file), name!)
-      return [path.replace(/\.js$/, '.ts'), path.replace(/\.js$/, '.tsx'), path].find((each) => exists(join(top, each)))
+      return [path.replace(/\.js$/, '.ts'), path.replace(/\.js$/, '.tsx'), path].find((each) =>
+        exists(join(projectRoot, each)),
+      )
     }).filter((path) => path !== undefined)
     importsByFile.set(file, files)
   }

@@ -3,20 +3,20 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import {
-  crowds,
+  cpuHeavyFiles,
   deepSuites,
-  filesOf,
-  folderOf,
-  groupsOf,
+  getSuiteFiles,
+  getTopLevelDir,
+  groupByProcess,
   hasLongCases,
   quickFiles,
   suiteOf,
   testEnv,
   testFiles,
-  top,
+  projectRoot,
 } from './suites.js'
 
-const read = (path: string): string => readFileSync(join(top, path), 'utf8')
+const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8')
 const captures = (text: string, pattern: RegExp): string[] => Array.from(text.matchAll(pattern), ([, x = '']) => x)
 
 const onLinux = { skip: process.platform !== 'linux' }
@@ -27,7 +27,7 @@ t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', a
   const inDeep = [/^part (\S+) .*['"] suite\b/gm, /&& suites (\S+)$/gm].flatMap((form) =>
     captures(read('.ci/deep'), form),
   )
-  t.strictSame(['quick', 'gate', ...inDeep].flatMap(filesOf).sort(), testFiles())
+  t.strictSame(['quick', 'gate', ...inDeep].flatMap(getSuiteFiles).sort(), testFiles())
   t.ok(inDeep.includes('cases'))
 })
 
@@ -39,8 +39,8 @@ t.test('a new long test is not added to the gate suite by default', async (t) =>
 t.test('each test that runs against the latest release is also run against all releases', async (t) => {
   const parts = captures(read('.ci/deep'), /^part (\S+) .* with_all_releases suite\b/gm)
   t.strictSame(
-    parts.flatMap(filesOf).sort(),
-    testFiles().filter((file) => /\bbesideReleases\b/.test(read(file))),
+    parts.flatMap(getSuiteFiles).sort(),
+    testFiles().filter((file) => /\bmixedClusterReleases\b/.test(read(file))),
   )
 })
 
@@ -48,17 +48,17 @@ t.test('each directory in lib has quick tests', async (t) => {
   const tested = new Set(
     quickFiles()
       .filter((file) => /^ *t\.test\(/m.test(read(file)))
-      .map(folderOf),
+      .map(getTopLevelDir),
   )
   t.strictSame(
-    readdirSync(join(top, 'lib')).filter((name) => !name.includes('.') && !tested.has(name)),
+    readdirSync(join(projectRoot, 'lib')).filter((name) => !name.includes('.') && !tested.has(name)),
     [],
   )
 })
 
 t.test('each directory of quick tests runs in exactly one process', async (t) => {
-  const folders = groupsOf(quickFiles()).flatMap(([, folders]) => folders)
-  t.strictSame(folders.sort(), [...new Set(quickFiles().map(folderOf))].sort())
+  const folders = groupByProcess(quickFiles()).flatMap(([, folders]) => folders)
+  t.strictSame(folders.sort(), [...new Set(quickFiles().map(getTopLevelDir))].sort())
 })
 
 t.test('the runner finds each file with long cases', async (t) => {
@@ -71,7 +71,7 @@ t.test('the runner finds each file with long cases', async (t) => {
 t.test('each path prefix of a deep suite matches a file', async (t) => {
   for (const [suite, starts] of Object.entries(deepSuites)) {
     t.strictSame(
-      starts.filter((start) => !filesOf(suite).some((file) => file.startsWith(start))),
+      starts.filter((start) => !getSuiteFiles(suite).some((file) => file.startsWith(start))),
       [],
       suite,
     )
@@ -80,13 +80,13 @@ t.test('each path prefix of a deep suite matches a file', async (t) => {
 
 t.test('each file that is listed as CPU-heavy exists', async (t) => {
   t.strictSame(
-    crowds.filter((file) => !testFiles().includes(file)),
+    cpuHeavyFiles.filter((file) => !testFiles().includes(file)),
     [],
   )
 })
 
 t.test('the nightly workflow runs every part of .ci/deep', onLinux, async (t) => {
-  const json = execFileSync('bash', [join(top, '.ci/deep'), '--json'], { encoding: 'utf8' })
+  const json = execFileSync('bash', [join(projectRoot, '.ci/deep'), '--json'], { encoding: 'utf8' })
   t.strictSame(JSON.parse(json), captures(read('.ci/deep'), /^part (\S+) /gm))
   t.match(read('.github/workflows/deep.yml'), 'names=$(.ci/deep --json)')
 })

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, sep } from 'node:path'
 
-export const top = join(import.meta.dirname, '../..')
+export const projectRoot = join(import.meta.dirname, '../..')
 
 /** Environment variables for all tests. .taprc duplicates them for `npx tap`. */
 export const testEnv = { TELEPATHINE_CHECKS: '1', TAP_TYPE_STRIP_ONLY: '1' } as const
@@ -68,7 +68,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
 }
 
 /** CPU-heavy files, which run one at a time because any two of them would miss their deadlines on two cores. */
-export const crowds: readonly string[] = [
+export const cpuHeavyFiles: readonly string[] = [
   'test/cluster/postgres.deep.test.ts',
   'test/cluster/entities.deep.test.ts',
   'test/cluster/stores.deep.test.ts',
@@ -80,41 +80,41 @@ export const crowds: readonly string[] = [
 ]
 
 /** The quick tests in these directories depend on the HTTP implementation of each Node.js version. */
-export const webFolders: readonly string[] = ['store-adapters']
+export const httpDependentDirs: readonly string[] = ['store-adapters']
 
 /**
  * Groups of directories whose quick tests share a process. All remaining directories form one more group. Sharing saves
  * time, because each process takes seconds to load and optimise the library. Slow groups come first, so that no core is
  * idle at the end.
  */
-const groups: Readonly<Record<string, readonly string[]>> = {
+const processGroups: Readonly<Record<string, readonly string[]>> = {
   calls: ['work', 'entities', 'store-adapters', 'servent', 'nanite', 'pubsub', 'queue'],
   protocol: ['maps', 'host', 'gossip', 'simulation', 'search', 'fuzz', 'peer', 'cluster'],
   sockets: ['socketio', 'net', 'http', 'netcluster'],
 }
 
 /** Groups the directories of the given files by the process that runs them. */
-export function groupsOf(files: readonly string[]): [name: string, folders: string[]][] {
-  const left = new Set(files.map(folderOf))
-  return Object.entries({ ...groups, others: [...left] })
-    .map(([name, folders]): [string, string[]] => [name, folders.filter((folder) => left.delete(folder))])
-    .filter(([, folders]) => folders.length > 0)
+export function groupByProcess(files: readonly string[]): [name: string, dirs: string[]][] {
+  const left = new Set(files.map(getTopLevelDir))
+  return Object.entries({ ...processGroups, others: [...left] })
+    .map(([name, dirs]): [string, string[]] => [name, dirs.filter((dir) => left.delete(dir))])
+    .filter(([, dirs]) => dirs.length > 0)
 }
 
 /** Whether a file of quick tests imports `test/fixtures/long.ts`. */
 export function hasLongCases(file: string): boolean {
-  return /^import .*\/long\.js'$/m.test(readFileSync(join(top, file), 'utf8'))
+  return /^import .*\/long\.js'$/m.test(readFileSync(join(projectRoot, file), 'utf8'))
 }
 
 /** Lists the TypeScript files under a directory, with paths relative to the project root. */
-export function sourcesIn(folder: string): string[] {
-  return readdirSync(join(top, folder), { recursive: true, encoding: 'utf8' })
+export function listSourceFiles(dir: string): string[] {
+  return readdirSync(join(projectRoot, dir), { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.ts'))
-    .map((file) => `${folder}/${file.replaceAll(sep, '/')}`)
+    .map((file) => `${dir}/${file.replaceAll(sep, '/')}`)
     .sort()
 }
 
-const allTests = sourcesIn('test').filter((file) => file.endsWith('.test.ts'))
+const allTests = listSourceFiles('test').filter((file) => file.endsWith('.test.ts'))
 
 export function testFiles(): string[] {
   return [...allTests]
@@ -129,9 +129,9 @@ export function quickFiles(): string[] {
 }
 
 /** Returns the top-level directory under `test` that contains a file, or `.` for files directly in `test`. */
-export function folderOf(file: string): string {
-  const [, folder = '', name] = file.split('/')
-  return name === undefined ? '.' : folder
+export function getTopLevelDir(file: string): string {
+  const [, dir = '', name] = file.split('/')
+  return name === undefined ? '.' : dir
 }
 
 /**
@@ -139,8 +139,8 @@ export function folderOf(file: string): string {
  * release.
  */
 export function releaseSuiteOf(file: string): string | undefined {
-  if (!/^import \{[^}]*\bbesideReleases\b/m.test(readFileSync(join(top, file), 'utf8'))) return undefined
-  return ['gossip', 'simulation', 'search'].includes(folderOf(file)) ? 'releases-simulated' : 'releases-real'
+  if (!/^import \{[^}]*\bmixedClusterReleases\b/m.test(readFileSync(join(projectRoot, file), 'utf8'))) return undefined
+  return ['gossip', 'simulation', 'search'].includes(getTopLevelDir(file)) ? 'releases-simulated' : 'releases-real'
 }
 
 /**
@@ -148,13 +148,15 @@ export function releaseSuiteOf(file: string): string | undefined {
  * itself are excluded, because they check its default.
  */
 function socketFiles(): string[] {
-  const inGate = gateFiles.filter((file) => ['cluster', 'peer', 'socketio'].includes(folderOf(file)))
-  const others = testFiles().filter((file) => folderOf(file) === 'net' || file.startsWith('test/cluster/authority.'))
+  const inGate = gateFiles.filter((file) => ['cluster', 'peer', 'socketio'].includes(getTopLevelDir(file)))
+  const others = testFiles().filter(
+    (file) => getTopLevelDir(file) === 'net' || file.startsWith('test/cluster/authority.'),
+  )
   return [...inGate, ...others].filter((file) => !file.includes('compression'))
 }
 
 /** Returns the files in a suite, or an empty list for an unknown suite. `long` includes `gate` and all deep suites. */
-export function filesOf(suite: string): string[] {
+export function getSuiteFiles(suite: string): string[] {
   if (suite === 'long') return testFiles().filter(isLong)
   if (suite === 'gate') return [...gateFiles]
   if (suite === 'compression') return socketFiles()

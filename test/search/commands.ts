@@ -18,7 +18,7 @@ export class CommandGenerator {
   readonly #budget: { entries: number; bytes: number }
   readonly #lifetimesMs: readonly number[]
   readonly #calls: CallGenerator
-  #fills = 0
+  #keyPrefixCount = 0
   /** The probability of each trait in this run, which is 0 if the trait is disabled. */
   readonly #chances: Record<WorkloadTrait, number>
   /** There are only a few keys, so that writes conflict. */
@@ -63,14 +63,14 @@ export class CommandGenerator {
   }
 
   next(): Command {
-    const payload = this.#payload()
-    const wanted = this.#happens('burst') ? this.#oneOf(3, 10, 40, 150, 700, 3_000, 12_000) : 1
-    const use = this.#commandFor(
+    const payload = this.#randomPayload()
+    const wanted = this.#rollTrait('burst') ? this.#oneOf(3, 10, 40, 150, 700, 3_000, 12_000) : 1
+    const use = this.#createCommand(
       this.#oneOf(...this.#world.features),
       payload,
       this.#takeFromBudget(wanted, payload.size),
     )
-    if (!this.#happens('react')) return use
+    if (!this.#rollTrait('react')) return use
     const command = this.#oneOf(use, use, { op: 'throw' }, { op: 'stop' })
     return { op: 'react', on: this.#oneOf(...handlerKinds), command }
   }
@@ -78,7 +78,7 @@ export class CommandGenerator {
   burst(): Command {
     const payload = { shape: 'bytes', size: this.#oneOf(30, 1_000, 1_000) } as const
     const count = this.#takeFromBudget(this.#oneOf(150, 700, 3_000), payload.size)
-    return this.#commandFor(this.#oneOf(...this.#world.features), payload, count)
+    return this.#createCommand(this.#oneOf(...this.#world.features), payload, count)
   }
 
   /**
@@ -98,7 +98,7 @@ export class CommandGenerator {
       count: this.#takeFromBudget(wanted, size),
       heedsDrain: false,
     } as const
-    const [key, other] = [`${this.#fills++}.`, `${this.#fills++}.`]
+    const [key, other] = [`${this.#keyPrefixCount++}.`, `${this.#keyPrefixCount++}.`]
     const followUps: Command[] = [
       { op: 'delete', space, key, count: writing.count },
       { op: 'set', key: other, ...writing },
@@ -106,14 +106,14 @@ export class CommandGenerator {
     return [{ op: 'set', key, ...writing }, ...followUps.slice(0, this.#oneOf(0, 1, 2))]
   }
 
-  #commandFor(feature: Feature, payload: Payload, count: number): Command {
+  #createCommand(feature: Feature, payload: Payload, count: number): Command {
     const writing = { ...payload, count, heedsDrain: randomChance(this.#random, 0.5) }
     switch (feature) {
       case 'keys':
       case 'maps':
-        return this.#writeCommand(feature, writing)
+        return this.#createWriteCommand(feature, writing)
       case 'beliefs':
-        return this.#writeCommand(feature, { ...writing, shape: 'text', size: 20, count: Math.min(count, 20) })
+        return this.#createWriteCommand(feature, { ...writing, shape: 'text', size: 20, count: Math.min(count, 20) })
       case 'events': {
         const durationMS = this.#oneOf(0, 500, 20_000, 20_000, 3_600_000) * this.#slowness
         const [newcomers, buffer] = [randomChance(this.#random, 0.8), randomChance(this.#random, 0.15)]
@@ -122,7 +122,7 @@ export class CommandGenerator {
       case 'calls':
         return this.#calls.next(payload, count)
       case 'presence':
-        if (this.#happens('delete')) return { op: 'untrack', count }
+        if (this.#rollTrait('delete')) return { op: 'untrack', count }
         return { op: 'track', name: this.#oneOf(...this.#keys), count }
       case 'counters':
         return { op: 'add', amount: this.#oneOf(1, 1, 41, -7, 0.1, 0.7) }
@@ -131,25 +131,30 @@ export class CommandGenerator {
     }
   }
 
-  #writeCommand(space: KeyScope, writing: Payload & { count: number; heedsDrain: boolean }): Command {
-    const isLong = space === 'keys' && this.#happens('large')
-    const key = isLong ? 'k'.repeat(this.#nearLimit('maxKeyBytes')) : this.#oneOf(...this.#keys)
-    if (this.#happens('delete')) return { op: 'delete', space, key, count: writing.count }
-    const hasLifetime = space !== 'beliefs' && this.#happens('lifetime')
+  #createWriteCommand(space: KeyScope, writing: Payload & { count: number; heedsDrain: boolean }): Command {
+    const isLong = space === 'keys' && this.#rollTrait('large')
+    const key = isLong ? 'k'.repeat(this.#randomSizeNearLimit('maxKeyBytes')) : this.#oneOf(...this.#keys)
+    if (this.#rollTrait('delete')) return { op: 'delete', space, key, count: writing.count }
+    const hasLifetime = space !== 'beliefs' && this.#rollTrait('lifetime')
     const ttlMs = this.#oneOf(...this.#lifetimesMs) * this.#slowness
     return { op: 'set', space, key, ...writing, ...(hasLifetime && { ttlMs }) }
   }
 
-  #payload(): Payload {
-    if (this.#happens('nested')) return { shape: this.#oneOf(...nestedShapes), size: 1 + this.#random.below(120) }
+  #randomPayload(): Payload {
+    if (this.#rollTrait('nested')) return { shape: this.#oneOf(...nestedShapes), size: 1 + this.#random.below(120) }
     const shape = this.#oneOf(...flatShapes)
     if (shape === 'number') return { shape, size: 0 }
-    const large = this.#oneOf(1_300 + this.#random.below(200), 20_000, 70_000, this.#nearLimit('maxValueBytes'))
-    const size = this.#happens('large') && large < this.#budget.bytes ? large : this.#oneOf(10, 30, 100, 1_000)
+    const large = this.#oneOf(
+      1_300 + this.#random.below(200),
+      20_000,
+      70_000,
+      this.#randomSizeNearLimit('maxValueBytes'),
+    )
+    const size = this.#rollTrait('large') && large < this.#budget.bytes ? large : this.#oneOf(10, 30, 100, 1_000)
     return { shape, size }
   }
 
-  #nearLimit(name: 'maxKeyBytes' | 'maxValueBytes'): number {
+  #randomSizeNearLimit(name: 'maxKeyBytes' | 'maxValueBytes'): number {
     const limit = this.#oneOf(...this.#world.profiles)[name]
     return limit + this.#oneOf(-this.#random.below(Math.min(400, limit)), -this.#random.below(12), 1)
   }
@@ -162,7 +167,7 @@ export class CommandGenerator {
     return count
   }
 
-  #happens(what: WorkloadTrait): boolean {
+  #rollTrait(what: WorkloadTrait): boolean {
     return randomChance(this.#random, this.#chances[what])
   }
 

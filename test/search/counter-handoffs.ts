@@ -29,51 +29,53 @@ export class CounterHandoffGenerator {
   }
 
   generate(): Step[] {
-    const { length } = this.#running()
+    const { length } = this.#getRunningPeers()
     if (length === 0 || length > maxPeers || !this.#basePlan.world.features.includes('counters')) return []
-    while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
-    if (this.#steps.length > 0) this.#add(settle)
+    while (this.#getRunningPeers().length < 3)
+      this.#addSteps(this.#createStartStep(this.#oneOf(...this.#getRunningPeers())), { op: 'ready' })
+    if (this.#steps.length > 0) this.#addSteps(settle)
     const faultChance = this.#options.hasNetworkFaults ? this.#oneOf(0, 0.5, 1, 1) : 0
     // Kills are rare, because each one makes the expected total less exact for the rest of the run.
     const killChance = this.#oneOf(0, 0, 0.3)
     for (let rounds = this.#oneOf(1, 3); rounds > 0; rounds--) {
-      for (let left = this.#oneOf(2, 4); left > 0; left--) this.#replace(faultChance, killChance)
-      this.#add(settle)
+      for (let left = this.#oneOf(2, 4); left > 0; left--) this.#replacePeer(faultChance, killChance)
+      this.#addSteps(settle)
     }
     return this.#steps
   }
 
-  #replace(faultChance: number, killChance: number): void {
-    const [leaver, seed, other] = shuffle(this.#random, this.#running()) as [StartStep, StartStep, StartStep]
+  #replacePeer(faultChance: number, killChance: number): void {
+    const [leaver, seed, other] = shuffle(this.#random, this.#getRunningPeers()) as [StartStep, StartStep, StartStep]
     const { machine } = leaver
     const how = this.#oneOf('cycle', 'in place', 'stop first', 'overlap', 'overlap', 'overlap')
-    const successor = this.#startThrough(seed, how === 'cycle' || how === 'in place' ? machine : this.#machines++)
+    const successor = this.#createStartStep(seed, how === 'cycle' || how === 'in place' ? machine : this.#machines++)
     const end: Step = { op: 'end', machine, how: randomChance(this.#random, killChance) ? 'kill' : 'stop' }
     const hasFault = randomChance(this.#random, faultChance)
     const joinsSlowly = hasFault && how === 'overlap' && randomChance(this.#random, 0.7)
     const isCutOff = hasFault && how !== 'overlap' && randomChance(this.#random, 0.4)
-    if (hasFault && !joinsSlowly && !isCutOff) this.#delay(machine, this.#oneOf(successor, seed, other).machine)
+    if (hasFault && !joinsSlowly && !isCutOff)
+      this.#delayIncrements(machine, this.#oneOf(successor, seed, other).machine)
     if (joinsSlowly) this.#startSlowly(successor, machine)
-    else if (how === 'overlap') this.#add(successor, this.#waitHops())
+    else if (how === 'overlap') this.#addSteps(successor, this.#createShortWait())
     if (isCutOff) this.#incrementWhilePartitioned(leaver)
     else this.#increment(leaver)
     // Unlike the `end` step, the `stop` command lets the next steps run while the peer is still leaving.
-    if (how === 'overlap') this.#add({ op: 'run', machine, command: { op: 'stop' } })
-    else if (how === 'cycle') this.#add({ op: 'cycle', machine, ms: this.#oneOf(0, 50) })
-    else this.#add(end, successor)
+    if (how === 'overlap') this.#addSteps({ op: 'run', machine, command: { op: 'stop' } })
+    else if (how === 'cycle') this.#addSteps({ op: 'cycle', machine, ms: this.#oneOf(0, 50) })
+    else this.#addSteps(end, successor)
     if (randomChance(this.#random, 0.2)) this.#increment(successor)
-    this.#add({ op: 'ready' })
+    this.#addSteps({ op: 'ready' })
     this.#increment(successor)
     // A peer that hasn't incremented the counter yet uses a spare writer ID.
     if (randomChance(this.#random, 0.3)) this.#increment(this.#oneOf(seed, other))
-    if (how === 'overlap') this.#add(this.#waitHops(), end)
-    if (faultChance > 0 && randomChance(this.#random, 0.5)) this.#add({ op: 'heal' })
+    if (how === 'overlap') this.#addSteps(this.#createShortWait(), end)
+    if (faultChance > 0 && randomChance(this.#random, 0.5)) this.#addSteps({ op: 'heal' })
   }
 
   /** Delays the leaving peer's last increments, so that its writer ID can overtake them on the way to machine `to`. */
-  #delay(from: number, to: number): void {
+  #delayIncrements(from: number, to: number): void {
     const bytesPerSecond = this.#oneOf(20_000, 100_000)
-    this.#add(
+    this.#addSteps(
       this.#oneOf<Step>(
         { op: 'weather', changes: { loss: this.#oneOf(0.1, 0.4), duplication: 0.05, reordering: 0.3 } },
         { op: 'weather', changes: { latencyMs: [1, this.#oneOf(50, 300)] } },
@@ -87,17 +89,18 @@ export class CounterHandoffGenerator {
 
   /** Delays a joining peer's requests and then drops the broadcasts to it, so that its copy becomes outdated. */
   #startSlowly(joiner: StartStep, leaver: number): void {
-    const machines = this.#running().map(({ machine }) => machine)
+    const machines = this.#getRunningPeers().map(({ machine }) => machine)
     const ms = this.#oneOf(100, 200)
-    for (const to of machines) this.#add({ op: 'link', from: joiner.machine, to, changes: { latencyMs: [ms, ms] } })
-    this.#add(joiner, this.#waitHops(ms))
+    for (const to of machines)
+      this.#addSteps({ op: 'link', from: joiner.machine, to, changes: { latencyMs: [ms, ms] } })
+    this.#addSteps(joiner, this.#createShortWait(ms))
     for (const from of machines) {
-      this.#add({ op: 'link', from, to: joiner.machine, changes: { datagrams: false, streams: from !== leaver } })
+      this.#addSteps({ op: 'link', from, to: joiner.machine, changes: { datagrams: false, streams: from !== leaver } })
     }
   }
 
   /** Waits for a few network hops, so that a join and a shutdown can overlap at any of their steps. */
-  #waitHops(hopMs = this.#basePlan.world.latencyMs[1]): Step {
+  #createShortWait(hopMs = this.#basePlan.world.latencyMs[1]): Step {
     return { op: 'wait', ms: Math.round((2 + 5 * this.#random.unit()) * hopMs) }
   }
 
@@ -106,16 +109,16 @@ export class CounterHandoffGenerator {
    * to the successor.
    */
   #incrementWhilePartitioned(peer: StartStep): void {
-    this.#add({ op: 'partition', machines: [peer.machine] })
+    this.#addSteps({ op: 'partition', machines: [peer.machine] })
     this.#increment(peer)
-    this.#add({ op: 'wait', ms: this.#oneOf(2_000, 8_000) }, { op: 'heal' })
+    this.#addSteps({ op: 'wait', ms: this.#oneOf(2_000, 8_000) }, { op: 'heal' })
   }
 
   #increment({ machine }: StartStep): void {
-    this.#add({ op: 'run', machine, command: { op: 'add', amount: this.#oneOf(1, 41, 41, -7) } })
+    this.#addSteps({ op: 'run', machine, command: { op: 'add', amount: this.#oneOf(1, 41, 41, -7) } })
   }
 
-  #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
+  #createStartStep({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
     const { releases } = this.#options
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
     // This number is always generated, so that a seed produces the same steps with and without earlier releases.
@@ -123,11 +126,11 @@ export class CounterHandoffGenerator {
     return release < releases ? { ...step, release } : step
   }
 
-  #running(): StartStep[] {
+  #getRunningPeers(): StartStep[] {
     return runningAfter([...this.#basePlan.steps, ...this.#steps])
   }
 
-  #add(...steps: Step[]): void {
+  #addSteps(...steps: Step[]): void {
     this.#steps.push(...steps)
   }
 

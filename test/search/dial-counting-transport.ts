@@ -15,7 +15,7 @@ export class DialCountingTransport extends RejectableTransport {
   readonly #failures = new Map<string, { readonly times: number[]; peak: number }>()
 
   override failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
-    if (wasDialling) this.#count(link.peer, this.now())
+    if (wasDialling) this.#recordFailure(link.peer, this.now())
     super.failed(link, how, wasDialling, framesLost)
   }
 
@@ -25,7 +25,7 @@ export class DialCountingTransport extends RejectableTransport {
     return super.close()
   }
 
-  #count(address: string, now: number): void {
+  #recordFailure(address: string, now: number): void {
     const failures = this.#failures.get(address) ?? { times: [], peak: 0 }
     this.#failures.set(address, failures)
     const { times } = failures

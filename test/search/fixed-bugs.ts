@@ -36,7 +36,7 @@ import {
 import { isNested } from './values.js'
 
 const dayMs = 86_400_000
-const hasShared = usesFeature('maps', 'counters', 'beliefs')
+const usesSharedData = usesFeature('maps', 'counters', 'beliefs')
 const disableListenersInPastReleases = steps((step) =>
   step.op === 'start' && step.release !== undefined ? { ...step, listens: false } : step,
 )
@@ -73,7 +73,7 @@ export const bugsThroughV15: Readonly<Record<string, Switch>> = {
    */
   'deaf-peer-stays-alive': steps((step, _, plan) => {
     if (step.op !== 'deafen') return step
-    const running = runningAt(step, plan)
+    const running = getPeersRunningAt(step, plan)
     if (!running.some((each) => each.machine === step.machine && isPastRelease(each))) return step
     const changes = { datagrams: false, streams: false }
     const others = running.filter(({ machine }) => machine !== step.machine)
@@ -85,7 +85,7 @@ export const bugsThroughV15: Readonly<Record<string, Switch>> = {
    */
   'batch-stuck-at-small-mtu': steps((step, _, plan) => {
     if (step.op !== 'narrow') return step
-    const released = runningAt(step, plan).filter(isPastRelease)
+    const released = getPeersRunningAt(step, plan).filter(isPastRelease)
     return { ...step, spared: released.map(({ machine }) => machine) }
   }),
   /** If a peer's digest of all logs doesn't fit in a datagram, it retries a missing seed without any delay. */
@@ -235,7 +235,7 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   /** A full queue also moves a routing key to another worker. */
   'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, removeRoutingKeys),
   /** Entries from departed peers count toward the surviving peer's limit. */
-  'takeover-fills-survivor': when(hasShared, withDefaultStateLimit),
+  'takeover-fills-survivor': when(usesSharedData, withDefaultStateLimit),
   /** Each peer sums the counter's shares in a different order, so fractional totals differ. */
   'counter-peers-disagree': commands((command) =>
     command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command,
@@ -267,12 +267,12 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   'maps-disagree-after-sleep': when(usesFeature('maps'), settleBeforeSleep),
   /** Entries are lost if peers are replaced faster than their successors can take over the entries. */
   'restart-loses-entries': when(
-    hasShared,
+    usesSharedData,
     dropSharedDataIfManyExits,
     when(
-      hasShared,
+      usesSharedData,
       noStopInHandlers,
-      when(hasCommand(isBulky), withRealTakeover),
+      when(hasCommand(isBulky), withDefaultCopyLimit),
       steps((step, round) =>
         isEnd(step) ? [...(round.some(isMembershipChange) ? [settle] : []), step, settle] : step,
       ),
@@ -283,7 +283,7 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
    * joining peer.
    */
   'replacements-lose-killed-writer': when(
-    (plan) => hasShared(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
+    (plan) => usesSharedData(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.min(forgetAfterMS, 30_000) })),
   ),
   /**
@@ -299,7 +299,7 @@ function isPastRelease({ release }: StartStep): boolean {
   return release !== undefined
 }
 
-function runningAt(step: Step, plan: Plan): StartStep[] {
+function getPeersRunningAt(step: Step, plan: Plan): StartStep[] {
   return runningAfter(plan.steps.slice(0, plan.steps.indexOf(step)))
 }
 
@@ -327,7 +327,7 @@ function dropSharedDataIfManyExits(plan: Plan): Plan {
  * Restores the real threshold for takeovers. They aren't visible in a view, so they must finish before the cluster is
  * treated as settled.
  */
-function withRealTakeover(plan: Plan): Plan {
+function withDefaultCopyLimit(plan: Plan): Plan {
   const { maxLegacyCopies: _, ...thresholds } = plan.world.thresholds
   return { ...plan, world: { ...plan.world, thresholds } }
 }

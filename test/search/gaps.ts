@@ -14,19 +14,19 @@ export class GapRoundGenerator {
   readonly #releases: number
   readonly #slowness: number
   readonly #steps: Step[] = []
-  #machines: number
+  #machineCount: number
 
   constructor(before: Plan, releases: number, random: Random) {
     this.#basePlan = before
     this.#random = random
     this.#releases = releases
     this.#slowness = timingPresets[before.world.pace].slowness
-    this.#machines = countMachines(before.steps)
+    this.#machineCount = countMachines(before.steps)
   }
 
   generate(): Step[] {
     const { features } = this.#basePlan.world
-    const { length } = this.#running()
+    const { length } = this.#getRunningPeers()
     if (length === 0 || length > maxPeers) return []
     if (features.includes('keys')) this.#joinDuringRewrites()
     if (features.includes('events')) this.#publishDuringAbsence()
@@ -35,22 +35,22 @@ export class GapRoundGenerator {
 
   /** Peers join while a writer keeps updating its keys, at a rate that their links can carry. */
   #joinDuringRewrites(): void {
-    const writer = this.#oneOf(...this.#running())
+    const writer = this.#oneOf(...this.#getRunningPeers())
     const size = this.#oneOf(200, 1_000)
     const bytes = Math.min(this.#oneOf(400_000, 1_000_000), limitRange(this.#basePlan, 'maxStateBytes')[0] / 2)
     const keys = Math.floor(bytes / (size + entryOverheadBytes))
     const set = { op: 'set', space: 'keys', key: 'hot ', shape: 'bytes', size, heedsDrain: false } as const
-    this.#run(writer, { ...set, count: keys })
-    this.#add(settle)
+    this.#addCommand(writer, { ...set, count: keys })
+    this.#addSteps(settle)
     const everyMs = this.#oneOf(1, 1, 4)
-    this.#run(writer, { ...set, count: 3_000, pace: { everyMs, keys, stride: this.#oneOf(keys - 1, 7_919) } })
+    this.#addCommand(writer, { ...set, count: 3_000, pace: { everyMs, keys, stride: this.#oneOf(keys - 1, 7_919) } })
     for (let left = this.#oneOf(2, 3); left > 0; left--) {
-      const start = this.#startThrough(this.#oneOf(...this.#running()))
+      const start = this.#createStartStep(this.#oneOf(...this.#getRunningPeers()))
       const bandwidth = { receiveBytesPerSecond: (this.#oneOf(3, 5) * (size + entryOverheadBytes) * 1_000) / everyMs }
-      if (randomChance(this.#random, 0.8)) this.#add({ op: 'throttle', machines: [start.machine], bandwidth })
-      this.#add({ op: 'wait', ms: this.#oneOf(1, 200) }, start, { op: 'ready' })
+      if (randomChance(this.#random, 0.8)) this.#addSteps({ op: 'throttle', machines: [start.machine], bandwidth })
+      this.#addSteps({ op: 'wait', ms: this.#oneOf(1, 200) }, start, { op: 'ready' })
     }
-    this.#add(settle)
+    this.#addSteps(settle)
   }
 
   /**
@@ -58,44 +58,55 @@ export class GapRoundGenerator {
    * forgotten.
    */
   #publishDuringAbsence(): void {
-    while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
-    if (this.#steps.at(-1)?.op === 'ready') this.#add(settle)
-    const [{ machine }, seed, known] = shuffle(this.#random, this.#running()) as [StartStep, StartStep, StartStep]
+    while (this.#getRunningPeers().length < 3)
+      this.#addSteps(this.#createStartStep(this.#oneOf(...this.#getRunningPeers())), { op: 'ready' })
+    if (this.#steps.at(-1)?.op === 'ready') this.#addSteps(settle)
+    const [{ machine }, seed, known] = shuffle(this.#random, this.#getRunningPeers()) as [
+      StartStep,
+      StartStep,
+      StartStep,
+    ]
     if (randomChance(this.#random, 0.5)) this.#publish(known)
     const forgottenMs = Math.min(limitRange(this.#basePlan, 'forgetAfterMS')[1], 30_000) + 10_000 * this.#slowness
     const ms = this.#oneOf(3_000, 10_000, forgottenMs)
-    this.#add(this.#oneOf<Step>({ op: 'partition', machines: [machine] }, { op: 'stall', machine, ms }))
+    this.#addSteps(this.#oneOf<Step>({ op: 'partition', machines: [machine] }, { op: 'stall', machine, ms }))
     const kind = this.#oneOf('known', 'new', 'restarted')
-    const sender = kind === 'known' ? known : this.#startThrough(seed, kind === 'new' ? undefined : known.machine)
-    if (kind === 'restarted') this.#add({ op: 'end', machine: known.machine, how: this.#oneOf('kill', 'stop') })
-    if (kind !== 'known') this.#add(sender, { op: 'wait', ms: this.#oneOf(1, 1_500) })
+    const sender = kind === 'known' ? known : this.#createStartStep(seed, kind === 'new' ? undefined : known.machine)
+    if (kind === 'restarted') this.#addSteps({ op: 'end', machine: known.machine, how: this.#oneOf('kill', 'stop') })
+    if (kind !== 'known') this.#addSteps(sender, { op: 'wait', ms: this.#oneOf(1, 1_500) })
     for (let left = this.#oneOf(1, 3); left > 0; left--) this.#publish(sender)
-    this.#add({ op: 'wait', ms }, settle)
+    this.#addSteps({ op: 'wait', ms }, settle)
   }
 
   #publish(sender: StartStep): void {
     const durationMS = this.#oneOf(500, 2_000, 20_000, 3_600_000)
     const writing = { shape: 'bytes', size: 1_000, count: this.#oneOf(1, 3, 100), heedsDrain: false } as const
-    this.#run(sender, { op: 'say', ...writing, durationMS, newcomers: randomChance(this.#random, 0.8), buffer: false })
-    this.#add({ op: 'wait', ms: 100 })
+    this.#addCommand(sender, {
+      op: 'say',
+      ...writing,
+      durationMS,
+      newcomers: randomChance(this.#random, 0.8),
+      buffer: false,
+    })
+    this.#addSteps({ op: 'wait', ms: 100 })
   }
 
-  #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
+  #createStartStep({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machineCount++): StartStep {
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
     // This number is always generated, so that a seed produces the same steps with and without earlier releases.
     const release = this.#random.below(2 * Math.max(1, this.#releases))
     return release < this.#releases ? { ...step, release } : step
   }
 
-  #running(): StartStep[] {
+  #getRunningPeers(): StartStep[] {
     return runningAfter([...this.#basePlan.steps, ...this.#steps])
   }
 
-  #run({ machine }: StartStep, command: Command): void {
-    this.#add({ op: 'run', machine, command })
+  #addCommand({ machine }: StartStep, command: Command): void {
+    this.#addSteps({ op: 'run', machine, command })
   }
 
-  #add(...steps: Step[]): void {
+  #addSteps(...steps: Step[]): void {
     this.#steps.push(...steps)
   }
 

@@ -3,10 +3,10 @@ import { thresholds } from '../../lib/common/pure/thresholds.js'
 import { generatePlan } from './generate-plan.js'
 import { features, type Plan, type Step } from './plan.js'
 import { commandsIn } from './rewrite.js'
-import { applySwitches, switchesFor } from './switches.js'
+import { applySwitches, getSwitchNames } from './switches.js'
 import { loweredPersistenceThresholds } from './thresholds.js'
 
-const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), switchesFor(false)).plan)
+const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), getSwitchNames(false)).plan)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
 
 t.test('a seed always generates the same plan, which survives a JSON round trip', async (t) => {
@@ -100,7 +100,7 @@ t.test('release switches exempt only peers of older releases from persistent fau
   const switched = (step: Step): Plan['steps'] =>
     applySwitches(
       { world: generatePlan(1).world, steps: [...starts, step] },
-      switchesFor(true, false),
+      getSwitchNames(true, false),
     ).plan.steps.slice(2)
   t.strictSame(switched({ op: 'deafen', machine: 1 }), [{ op: 'deafen', machine: 1 }])
   t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])

@@ -53,7 +53,7 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
   const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
   const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
-  const plan = { world: { ...(hasTimeLimit ? withRealUpdateMarks(world) : world), profiles }, steps }
+  const plan = { world: { ...(hasTimeLimit ? withDefaultUpdateMarks(world) : world), profiles }, steps }
   return withCounterHandoff(plan, size, releases, seededRandom(seed).fork('counter handoff'))
 }
 
@@ -88,7 +88,7 @@ export function withSignedLogs(plan: Plan): Plan {
  * Restores the real number of update marks. With too few, a writer can't tell how far behind its readers are, and
  * queues too much to meet any time limit.
  */
-function withRealUpdateMarks(world: World): World {
+function withDefaultUpdateMarks(world: World): World {
   const { maxUpdateMarks: _, ...thresholds } = world.thresholds
   return { ...world, thresholds }
 }

@@ -36,12 +36,13 @@ export class LowBandwidthGenerator {
     if (length < 2 || length > maxPeers || this.#features.length === 0) return []
     // Peers that have forgotten each other aren't guaranteed to reconnect.
     const mayPartition = limitRange(this.#basePlan, 'forgetAfterMS')[0] >= 120_000
-    const steps = mayPartition && randomChance(this.#random, 0.4) ? this.#partition() : this.#overload()
+    const steps =
+      mayPartition && randomChance(this.#random, 0.4) ? this.#createPartitionSteps() : this.#createOverloadSteps()
     return [...steps, { op: 'catchUp' }, settle]
   }
 
   /** One or more writers exceed the capacity of their own uplinks, or of one reader's downlink. */
-  #overload(): Step[] {
+  #createOverloadSteps(): Step[] {
     const [reader = 0, ...others] = this.#machines
     const writers = others.slice(0, this.#oneOf(1, 1, 3))
     const isReaderThrottled = randomChance(this.#random, 0.4)
@@ -50,8 +51,10 @@ export class LowBandwidthGenerator {
     const everyMs = Math.ceil((1_000 * this.#valueBytes * copies) / (this.#oneOf(2, 2, 3) * this.#bytesPerSecond))
     const pace = { everyMs, keys: this.#oneOf(16, 64) }
     return [
-      isReaderThrottled ? this.#throttle([reader], 'receive') : this.#throttle(this.#machines, 'send'),
-      ...writers.map((machine) => this.#run(machine, Math.floor(ms / everyMs), { pace })),
+      isReaderThrottled
+        ? this.#createThrottleStep([reader], 'receive')
+        : this.#createThrottleStep(this.#machines, 'send'),
+      ...writers.map((machine) => this.#createWriteStep(machine, Math.floor(ms / everyMs), { pace })),
       { op: 'wait', ms },
     ]
   }
@@ -59,7 +62,7 @@ export class LowBandwidthGenerator {
   /**
    * All peers write during a partition, which then heals on links that need several seconds to transfer the backlog.
    */
-  #partition(): Step[] {
+  #createPartitionSteps(): Step[] {
     const machines = this.#machines
     const side = machines.slice(0, this.#oneOf(1, machines.length >> 1))
     const bytes = (this.#oneOf(3, 8) * this.#bytesPerSecond) / (machines.length - side.length)
@@ -67,19 +70,21 @@ export class LowBandwidthGenerator {
     return [
       { op: 'partition', machines: side },
       wait,
-      ...machines.map((machine) => this.#run(machine, Math.ceil(bytes / this.#valueBytes), { durationMS: 600_000 })),
+      ...machines.map((machine) =>
+        this.#createWriteStep(machine, Math.ceil(bytes / this.#valueBytes), { durationMS: 600_000 }),
+      ),
       wait,
       { op: 'heal' },
-      this.#throttle(this.#oneOf(side, machines), 'send', 'receive'),
+      this.#createThrottleStep(this.#oneOf(side, machines), 'send', 'receive'),
     ]
   }
 
-  #throttle(machines: readonly number[], ...ways: ('send' | 'receive')[]): Step {
+  #createThrottleStep(machines: readonly number[], ...ways: ('send' | 'receive')[]): Step {
     const bandwidth = Object.fromEntries(ways.map((way) => [`${way}BytesPerSecond`, this.#bytesPerSecond]))
     return { op: 'throttle', machines, bandwidth }
   }
 
-  #run(machine: number, count: number, how: { pace?: WriteRate; durationMS?: number }): Step {
+  #createWriteStep(machine: number, count: number, how: { pace?: WriteRate; durationMS?: number }): Step {
     const { durationMS = 20_000 * this.#slowness, ...paced } = how
     const heedsDrain = randomChance(this.#random, 0.25)
     const writing = { shape: 'bytes', size: this.#valueBytes, count, heedsDrain, ...paced } as const

@@ -5,7 +5,7 @@ import { present, loadRelease } from '../../simulation/release.js'
 import { formatPlan, readPlan, type SavedPlan } from './plan-file.js'
 import { discoveryBugs, bugsThroughV15, silentGapBugs } from './fixed-bugs.js'
 import { hasDiscoveryBugs, hasBugsThroughV15, hasSilentGaps, lacksPulls } from './switches.js'
-import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
 /** Copies a regression plan to `file`, changed so that every peer runs an earlier release. */
@@ -29,7 +29,7 @@ t.test('an entity run that hits the known issue with listeners counts it, and pa
   t.match(output, /^faults: .*\bgap:refuse 1\b/m)
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`fixed seeds find no violations in a mixed cluster with ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))
     t.equal(code, 0, output)

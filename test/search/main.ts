@@ -26,7 +26,7 @@ import {
   hasSilentGaps,
   isEarlyRelease,
   hasBugsThroughV12,
-  switchesFor,
+  getSwitchNames,
 } from './switches.js'
 import { Tally } from './tally.js'
 
@@ -77,18 +77,18 @@ const options = command.parse().opts<SearchOptions>()
 const isReal = options.real === true
 if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
 const releases = await Promise.all(options.beside.map(loadRelease))
-const avoidable = switchesFor(
+const applicableSwitches = getSwitchNames(
   releases.some(hasBugsThroughV15),
   releases.some(hasBugsThroughV12),
   releases.some(isEarlyRelease),
   releases.some(hasSilentGaps),
   releases.some(hasDiscoveryBugs),
 )
-const active = avoidable.filter((name) => !options.allow.includes(name))
+const activeSwitches = applicableSwitches.filter((name) => !options.allow.includes(name))
 
-const subject = (['durable', 'entities', 'persistence'] as const).find((name) => options[name] === true)
-if (subject !== undefined && (isReal || options.beside.length > 0)) {
-  command.error(`error: --${subject} runs these sources on virtual time; leave out --real and --beside`)
+const searchModeName = (['durable', 'entities', 'persistence'] as const).find((name) => options[name] === true)
+if (searchModeName !== undefined && (isReal || options.beside.length > 0)) {
+  command.error(`error: --${searchModeName} runs these sources on virtual time; leave out --real and --beside`)
 }
 
 interface AnyPlan {
@@ -110,18 +110,21 @@ interface SearchMode<P extends AnyPlan> {
   shrink(plan: P, fails: (smaller: P) => Promise<boolean>): Promise<P>
 }
 
-if (subject === 'durable') {
+if (searchModeName === 'durable') {
   await searchHistories(durableRules, drawDurable, runDurable)
-} else if (subject === 'entities') {
+} else if (searchModeName === 'entities') {
   await searchHistories(entityRules, drawEntities, runEntities)
-} else if (subject === 'persistence') {
+} else if (searchModeName === 'persistence') {
   await searchHistories(persistenceRules, drawPersistence, runPersistence)
 } else {
   await search<Plan>({
     rules,
     generatePlan: (seed) => generatePlan(seed, isReal ? 'real' : runSizeForSeed(seed), releases.length),
     run: (plan, isTraced) => {
-      const { plan: allowed, unchecked } = applySwitches(options.signed === true ? withSignedLogs(plan) : plan, active)
+      const { plan: allowed, unchecked } = applySwitches(
+        options.signed === true ? withSignedLogs(plan) : plan,
+        activeSwitches,
+      )
       return run(allowed, { releases, isReal, unchecked, trace: isTraced ? printFact : undefined })
     },
     shrink,
@@ -194,14 +197,14 @@ function exitWithPlanError(error: unknown): never {
 }
 
 function formatReplayCommand(seed: number): string {
-  const allowed = switchesFor(true).every((name) => options.allow.includes(name)) ? 'all' : options.allow.join(',')
+  const allowed = getSwitchNames(true).every((name) => options.allow.includes(name)) ? 'all' : options.allow.join(',')
   return [
     'npm run search --',
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
     ...options.beside.map((dir) => `--beside ${dir}`),
     ...(isReal ? ['--real'] : []),
     ...(options.signed === true ? ['--signed'] : []),
-    ...(subject === undefined ? [] : [`--${subject}`]),
+    ...(searchModeName === undefined ? [] : [`--${searchModeName}`]),
     ...(options.allow.length > 0 ? [`--allow ${allowed}`] : []),
   ].join(' ')
 }
@@ -221,7 +224,7 @@ function parseWholeNumber(text: string): number {
 }
 
 function parseSwitchNames(text: string): string[] {
-  const known = switchesFor(true)
+  const known = getSwitchNames(true)
   const names = text === 'all' ? known : text.split(',')
   if (names.every((name) => known.includes(name))) return names
   throw new InvalidArgumentError(`It must be "all", or a list of ${known.join(', ')}.`)

@@ -50,7 +50,7 @@ export class SearchOperator {
   readonly #processes = new Map<number, ManagedProcess>()
   readonly #byNumber: ManagedProcess[] = []
   /** The machines that are down, and so don't respond at all. */
-  readonly #silent = new Set<number>()
+  readonly #downMachines = new Set<number>()
   /** Whether anything other than small writes has happened since the cluster last settled. */
   #needsLongSettle = true
   #cloggedUntil = 0
@@ -93,11 +93,11 @@ export class SearchOperator {
     const stage = this.#stage
     switch (step.op) {
       case 'start':
-        return this.#start(step)
+        return this.#startProcess(step)
       case 'end':
-        return this.#end(step.machine, step.how)
+        return this.#endProcess(step.machine, step.how)
       case 'cycle':
-        return this.#cycle(step.machine, step.ms)
+        return this.#stopAndRestart(step.machine, step.ms)
       case 'run':
         if ('count' in step.command && step.command.count > 20) this.#needsLongSettle = true
         return this.#send(step.machine, step.command)
@@ -105,17 +105,17 @@ export class SearchOperator {
         return stage.wait(step.ms)
       case 'ready':
         return stage.wait(waitTimeoutMs * this.#slowness, () =>
-          this.#running().every(({ phase }) => phase === 'joined'),
+          this.#getRunningProcesses().every(({ phase }) => phase === 'joined'),
         )
       case 'settle':
         return this.#settle()
       case 'inspect':
-        for (const { machine } of this.#running()) this.#send(machine, step)
+        for (const { machine } of this.#getRunningProcesses()) this.#send(machine, step)
         return undefined
       case 'catchUp':
         return this.#catchUp()
       case 'visit':
-        return this.#visit(step)
+        return this.#runShortLivedPeers(step)
       case 'stall':
         return this.#stall(step.machine, step.ms)
       case 'suspend':
@@ -133,7 +133,7 @@ export class SearchOperator {
     else if (step.op === 'skew') this.#report(0, { is: 'skewed' })
     else if (step.op === 'narrow') this.#report(0, { is: 'narrowed', mtu: step.mtu })
     else {
-      const names = machinesOf(step).map((each) => stage.addressOf(each))
+      const names = getAffectedMachines(step).map((each) => stage.addressOf(each))
       if (step.op === 'throttle') this.#report(0, { is: 'throttled', names, bandwidth: step.bandwidth })
       else this.#report(0, { is: 'disturbed', how: step.op, names })
       this.#needsLongSettle = true
@@ -141,7 +141,7 @@ export class SearchOperator {
     stage.applyNetworkStep(step)
   }
 
-  #start({
+  #startProcess({
     machine,
     seeds,
     profile,
@@ -179,13 +179,18 @@ export class SearchOperator {
     process.phase = 'joining'
     this.#needsLongSettle = true
     this.#updateDNS()
-    const seeds = this.#seedsOf(process).map((seed) => this.#stage.addressOf(seed))
+    const seeds = this.#getSeedMachines(process).map((seed) => this.#stage.addressOf(seed))
     const looksUp = process.seeds === 'name' && this.#stage.hasExactTiming
-    this.#report(process.number, { is: 'started', seeds, looksUp, wasSilent: this.#silent.delete(process.machine) })
+    this.#report(process.number, {
+      is: 'started',
+      seeds,
+      looksUp,
+      wasSilent: this.#downMachines.delete(process.machine),
+    })
     this.#stage.send(process.machine, { op: 'start' })
   }
 
-  #end(machine: number, how: Extract<Step, { op: 'end' }>['how']): Promise<void> | undefined {
+  #endProcess(machine: number, how: Extract<Step, { op: 'end' }>['how']): Promise<void> | undefined {
     const process = this.#processes.get(machine)
     if (process === undefined) return undefined
     this.#needsLongSettle = true
@@ -205,12 +210,12 @@ export class SearchOperator {
 
   #remove({ machine }: ManagedProcess, silently: boolean): void {
     this.#processes.delete(machine)
-    if (silently) this.#silent.add(machine)
+    if (silently) this.#downMachines.add(machine)
     this.#stage.kill(machine, silently)
     this.#updateDNS()
   }
 
-  async #cycle(machine: number, ms: number): Promise<void> {
+  async #stopAndRestart(machine: number, ms: number): Promise<void> {
     const process = this.#processes.get(machine)
     if (process === undefined || !isRunning(process)) return
     await this.#stop(process, 'stop')
@@ -218,11 +223,11 @@ export class SearchOperator {
     this.#startPeer(process)
   }
 
-  async #visit({ first, count, seed }: Extract<Step, { op: 'visit' }>): Promise<void> {
+  async #runShortLivedPeers({ first, count, seed }: Extract<Step, { op: 'visit' }>): Promise<void> {
     for (let machine = first; machine < first + count; machine++) {
-      await this.#start({ op: 'start', machine, seeds: [seed], profile: 0, listens: false })
+      await this.#startProcess({ op: 'start', machine, seeds: [seed], profile: 0, listens: false })
       await this.perform({ op: 'ready' })
-      await this.#end(machine, 'stop')
+      await this.#endProcess(machine, 'stop')
     }
   }
 
@@ -257,7 +262,7 @@ export class SearchOperator {
     await this.#commandAll('view')
     this.#needsLongSettle = false
     this.#report(0, { is: 'settled' })
-    await this.#probe()
+    await this.#sendProbeCalls()
   }
 
   async #catchUp(): Promise<void> {
@@ -272,7 +277,7 @@ export class SearchOperator {
 
   /** Sends a command to all running processes, and waits until they have all responded. */
   async #commandAll(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
-    const asked = this.#running()
+    const asked = this.#getRunningProcesses()
     this.#checksum = 0
     for (const process of asked) {
       process.isAwaitingResponse = true
@@ -286,8 +291,9 @@ export class SearchOperator {
    * be done every round, because `addPeer` ignores a peer that is already live.
    */
   #reconnectGroups(): void {
-    const running = this.#running()
-    const leadsTo = (from: ManagedProcess, to: ManagedProcess): boolean => this.#seedsOf(from).includes(to.machine)
+    const running = this.#getRunningProcesses()
+    const leadsTo = (from: ManagedProcess, to: ManagedProcess): boolean =>
+      this.#getSeedMachines(from).includes(to.machine)
     const reached = new Set<ManagedProcess>()
     for (const process of running) {
       if (reached.has(process)) continue
@@ -304,8 +310,8 @@ export class SearchOperator {
     }
   }
 
-  async #probe(): Promise<void> {
-    const callers = this.#running()
+  async #sendProbeCalls(): Promise<void> {
+    const callers = this.#getRunningProcesses()
       .filter(({ makesCalls }) => makesCalls)
       .slice(-maxProbePeers)
     const targets = callers.map(({ machine }) => this.#stage.addressOf(machine))
@@ -320,14 +326,14 @@ export class SearchOperator {
   }
 
   #updateDNS(): readonly string[] {
-    return this.#stage.setDNSRecords(this.#running().map(({ machine }) => machine))
+    return this.#stage.setDNSRecords(this.#getRunningProcesses().map(({ machine }) => machine))
   }
 
-  #seedsOf({ seeds }: ManagedProcess): readonly number[] {
-    return seeds === 'name' ? this.#running().map(({ machine }) => machine) : seeds
+  #getSeedMachines({ seeds }: ManagedProcess): readonly number[] {
+    return seeds === 'name' ? this.#getRunningProcesses().map(({ machine }) => machine) : seeds
   }
 
-  #running(): ManagedProcess[] {
+  #getRunningProcesses(): ManagedProcess[] {
     return [...this.#processes.values()].filter(isRunning)
   }
 
@@ -336,7 +342,7 @@ export class SearchOperator {
   }
 }
 
-function machinesOf(step: NetworkStep): readonly number[] {
+function getAffectedMachines(step: NetworkStep): readonly number[] {
   if ('machines' in step) return step.machines
   if ('machine' in step) return [step.machine]
   return 'from' in step ? [step.from, step.to] : []

@@ -32,7 +32,7 @@ function recordWarning({ message }: Error): void {
 }
 
 /** Whether a peer has warned, since the previous call, that its writes didn't reach any other peer. */
-export async function hasWarnedOfWrites(name: string): Promise<boolean> {
+export async function takeLostWritesWarning(name: string): Promise<boolean> {
   // Node.js emits warnings on the next tick.
   await new Promise((resolve) => process.nextTick(resolve))
   return warnedPeers.delete(name)

@@ -14,10 +14,10 @@ import {
   type WriteRate,
   type World,
 } from './plan.js'
-import { hasWarnedOfWrites } from './prepare.js'
+import { takeLostWritesWarning } from './prepare.js'
 import {
   maxEncodedBytes,
-  idOf,
+  getValueId,
   idsPerProcess,
   isNested,
   createValue,
@@ -75,11 +75,11 @@ export class SearchProgram {
   readonly #writerIds: WriterIdWatcher | undefined
   #lastId: number
   /** Incremented by each shutdown, which cancels any loops that are waiting for `drain`. */
-  #stops = 0
+  #stopCount = 0
   /** Incremented by each `disarm` command, which cancels any paced writes. */
-  #disarms = 0
+  #disarmCount = 0
   #isRunning = false
-  readonly #reactions = new Map<HandlerKind, Command>()
+  readonly #commandsByHandler = new Map<HandlerKind, Command>()
   readonly #retained: (readonly [value: unknown, id: number])[] = []
   readonly #tracked: (readonly [end: () => void, id: number])[] = []
 
@@ -93,11 +93,12 @@ export class SearchProgram {
     const handoff = setup.counterHandoff && !setup.isReleased && { counterHandoff: true }
     const options = { ...timingPresets[world.pace].options, udp: world.udp, ...limits, ...handoff, ...env.options }
     const peer = (this.#peer = new env.release.Telepathine(env.port, seeds, options))
-    if (this.#has('maps')) this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
-    if (this.#has('counters') && !setup.isReleased) this.#writerIds = new WriterIdWatcher(peer, env.report)
+    if (this.#hasFeature('maps'))
+      this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
+    if (this.#hasFeature('counters') && !setup.isReleased) this.#writerIds = new WriterIdWatcher(peer, env.report)
     this.#watchPeers()
     this.#watchData()
-    if (this.#has('calls')) this.#calls = this.#serve()
+    if (this.#hasFeature('calls')) this.#calls = this.#createCallProgram()
   }
 
   execute(order: OperatorCommand): void {
@@ -107,30 +108,30 @@ export class SearchProgram {
     if (!this.#isRunning) return
     switch (order.op) {
       case 'set':
-        return this.#has(order.space) ? this.#repeat(order, (key) => this.#set(order, key)) : undefined
+        return this.#hasFeature(order.space) ? this.#repeatWrite(order, (key) => this.#set(order, key)) : undefined
       case 'default':
         return this.#maps[0]?.setDefault === undefined
           ? undefined
-          : this.#repeat(order, (key) => this.#setDefault(order, key))
+          : this.#repeatWrite(order, (key) => this.#setDefault(order, key))
       case 'delete':
-        return this.#has(order.space) ? this.#repeat(order, (key) => this.#delete(order, key)) : undefined
+        return this.#hasFeature(order.space) ? this.#repeatWrite(order, (key) => this.#delete(order, key)) : undefined
       case 'say':
-        return this.#has('events') ? this.#repeat(order, () => this.#say(order)) : undefined
+        return this.#hasFeature('events') ? this.#repeatWrite(order, () => this.#say(order)) : undefined
       case 'call':
         return this.#calls?.call(order)
       case 'track':
-        return this.#has('presence') ? this.#repeat(order, () => this.#track(order.name)) : undefined
+        return this.#hasFeature('presence') ? this.#repeatWrite(order, () => this.#track(order.name)) : undefined
       case 'untrack':
-        return this.#repeat(order, () => this.#untrack())
+        return this.#repeatWrite(order, () => this.#untrack())
       case 'add':
-        return this.#has('counters') ? this.#repeat(order, () => this.#add(order.amount)) : undefined
+        return this.#hasFeature('counters') ? this.#repeatWrite(order, () => this.#add(order.amount)) : undefined
       case 'probe':
         return this.#calls?.probe(order.targets, order.timeout)
       case 'react':
-        return void this.#reactions.set(order.on, order.command)
+        return void this.#commandsByHandler.set(order.on, order.command)
       case 'disarm':
-        this.#disarms++
-        this.#reactions.clear()
+        this.#disarmCount++
+        this.#commandsByHandler.clear()
         this.#calls?.disarm()
         return report({ is: 'summed', sum: 0 })
       case 'throw':
@@ -143,17 +144,17 @@ export class SearchProgram {
         return void peer.addPeer(order.address)
       case 'view':
         this.#calls?.onSettled()
-        return report({ is: 'viewed', view: this.#view() })
+        return report({ is: 'viewed', view: this.#readView() })
       case 'inspect':
-        return report({ is: 'inspected', view: this.#view() })
+        return report({ is: 'inspected', view: this.#readView() })
       case 'poll':
-        return report({ is: 'polled', view: this.#view() })
+        return report({ is: 'polled', view: this.#readView() })
       case 'sum':
-        return report({ is: 'summed', sum: viewChecksum(this.#view()) + (this.#calls?.activityCount() ?? 0) })
+        return report({ is: 'summed', sum: viewChecksum(this.#readView()) + (this.#calls?.activityCount() ?? 0) })
     }
   }
 
-  #has(feature: Feature): boolean {
+  #hasFeature(feature: Feature): boolean {
     return this.#setup.features.includes(feature)
   }
 
@@ -167,7 +168,7 @@ export class SearchProgram {
         this.#isRunning &&
         report({
           is: 'joined',
-          view: this.#view(),
+          view: this.#readView(),
           isComplete: peer.isComplete,
           isFounder: (peer as { isFounder?: boolean }).isFounder,
         }),
@@ -180,9 +181,9 @@ export class SearchProgram {
 
   async #stop(drains: boolean): Promise<void> {
     this.#isRunning = false
-    this.#stops++
-    this.#reactions.clear()
-    this.#env.report({ is: 'stopping', view: this.#view() })
+    this.#stopCount++
+    this.#commandsByHandler.clear()
+    this.#env.report({ is: 'stopping', view: this.#readView() })
     if (drains) await this.#calls?.stop()
     await this.#peer
       .stop({ timeoutMS: stopTimeoutMs * timingPresets[this.#setup.world.pace].slowness })
@@ -190,8 +191,8 @@ export class SearchProgram {
         if (codeOf(error) !== 'ERR_TIMEOUT') throw error
         this.#env.report({ is: 'unconfirmed', message: String(error) })
       })
-    if (await hasWarnedOfWrites(this.#peer.name)) this.#env.report({ is: 'unshared' })
-    this.#env.report({ is: 'stopped', view: this.#view() })
+    if (await takeLostWritesWarning(this.#peer.name)) this.#env.report({ is: 'unshared' })
+    this.#env.report({ is: 'stopped', view: this.#readView() })
   }
 
   // ---- Handlers
@@ -201,8 +202,8 @@ export class SearchProgram {
     const { report } = this.#env
     peer.on('start', () => report({ is: 'listening' }))
     peer.on('peer:new', ({ name }) => report({ is: 'peer:new', peer: name }))
-    peer.on('peer:start', (name) => this.#handle('peer:start', { is: 'peer:start', peer: name }))
-    peer.on('peer:stop', (name, reason) => this.#handle('peer:stop', { is: 'peer:stop', peer: name, reason }))
+    peer.on('peer:start', (name) => this.#onHandlerCalled('peer:start', { is: 'peer:start', peer: name }))
+    peer.on('peer:stop', (name, reason) => this.#onHandlerCalled('peer:stop', { is: 'peer:stop', peer: name, reason }))
     peer.on('peer:forgotten', (name) => report({ is: 'peer:forgotten', peer: name }))
     peer.on('peer:rejected', ({ reason }) => report({ is: 'peer:rejected', reason }))
     peer.on('drain', () => report({ is: 'drained' }))
@@ -214,9 +215,11 @@ export class SearchProgram {
   #watchData(): void {
     const peer = this.#peer
     const { report } = this.#env
-    peer.hear('event', (data, from) => this.#handle('hear', { is: 'heard', peer: from, id: this.#retain(data) }))
+    peer.hear('event', (data, from) =>
+      this.#onHandlerCalled('hear', { is: 'heard', peer: from, id: this.#retain(data) }),
+    )
     peer.on('events:missed', (from, count) => report({ is: 'missed', peer: from, count }))
-    if (this.#has('beliefs')) {
+    if (this.#hasFeature('beliefs')) {
       peer.believe(`${beliefPrefix}*`, (from, value, key) => {
         report({
           is: 'saw',
@@ -227,16 +230,16 @@ export class SearchProgram {
         })
       })
     }
-    if (this.#has('presence')) {
+    if (this.#hasFeature('presence')) {
       const online = peer.presence('online')
       online.on('join', (_, entry) => {
-        this.#handle('join', { is: 'entered', peer: entry.peer, id: this.#retain(entry.meta) })
+        this.#onHandlerCalled('join', { is: 'entered', peer: entry.peer, id: this.#retain(entry.meta) })
       })
-      online.on('leave', (_, entry) => report({ is: 'left', peer: entry.peer, id: idOf(entry.meta) }))
+      online.on('leave', (_, entry) => report({ is: 'left', peer: entry.peer, id: getValueId(entry.meta) }))
     }
     if (!this.#setup.listens) return
     peer.know('*', (from, value, key) => {
-      this.#handle('know', { is: 'saw', space: 'keys', peer: from, key, id: this.#retain(value) })
+      this.#onHandlerCalled('know', { is: 'saw', space: 'keys', peer: from, key, id: this.#retain(value) })
     })
     const gone = (from: string, key: string): void => {
       if (!key.startsWith(beliefPrefix)) report({ is: 'saw', space: 'keys', peer: from, key, id: undefined })
@@ -245,25 +248,25 @@ export class SearchProgram {
     for (const map of this.#maps) {
       map.on('change', (key, value, by) => {
         const id = value === undefined ? undefined : this.#retain(value)
-        this.#handle('change', { is: 'saw', space: 'maps', peer: by, key, id })
+        this.#onHandlerCalled('change', { is: 'saw', space: 'maps', peer: by, key, id })
       })
     }
   }
 
-  #serve(): CallProgram {
+  #createCallProgram(): CallProgram {
     return new CallProgram(this.#peer, this.#setup.world.calls, {
       ...this.#env,
       nextId: () => ++this.#lastId,
       keep: (value) => this.#retain(value),
-      handle: (data) => this.#handle('serve', data),
+      handle: (data) => this.#onHandlerCalled('serve', data),
     })
   }
 
-  #handle(handler: HandlerKind, data: FactData): void {
+  #onHandlerCalled(handler: HandlerKind, data: FactData): void {
     this.#env.report(data)
-    const command = this.#reactions.get(handler)
+    const command = this.#commandsByHandler.get(handler)
     if (command === undefined) return
-    this.#reactions.delete(handler)
+    this.#commandsByHandler.delete(handler)
     // An error in a service is sent to its caller instead of being emitted as `error`.
     if (handler === 'serve' && command.op === 'throw') throw new IntentionalError('failed on purpose')
     this.execute(command)
@@ -271,7 +274,7 @@ export class SearchProgram {
 
   /** Retains a value, to check later that the peer hasn't modified it. Returns the value's ID. */
   #retain(value: unknown): number {
-    const id = idOf(value)
+    const id = getValueId(value)
     if (typeof value === 'object' && this.#retained.length < maxRetainedValues) this.#retained.push([value, id])
     return id
   }
@@ -279,16 +282,16 @@ export class SearchProgram {
   // ---- Commands
 
   /** Repeats a write `count` times, or until it throws. Like `set`, `write` returns false to signal backpressure. */
-  #repeat(order: RepeatableCommand, write: (key: string) => boolean, first = 0): void {
+  #repeatWrite(order: RepeatableCommand, write: (key: string) => boolean, first = 0): void {
     const { op, key = '', count = 1, heedsDrain = false, shape = 'number', size = 0, pace } = order
     const { report } = this.#env
-    const [stops, disarms] = [this.#stops, this.#disarms]
+    const [stops, disarms] = [this.#stopCount, this.#disarmCount]
     const resumeAt = (next: number) => (): void => {
-      const hasEnded = stops !== this.#stops || (pace !== undefined && disarms !== this.#disarms)
-      if (!hasEnded) this.#repeat(order, write, next)
+      const hasEnded = stops !== this.#stopCount || (pace !== undefined && disarms !== this.#disarmCount)
+      if (!hasEnded) this.#repeatWrite(order, write, next)
     }
     let isAwaitingDrain = false
-    for (let i = first; i < count && stops === this.#stops; i++) {
+    for (let i = first; i < count && stops === this.#stopCount; i++) {
       const numbered = count === 1 ? key : `${key}${(i * (pace?.stride ?? 1)) % (pace?.keys ?? count)}`
       let hasRoom: boolean
       try {
@@ -321,7 +324,7 @@ export class SearchProgram {
     const { report } = this.#env
     const id = ++this.#lastId
     const value = createValue(id, order)
-    const map = this.#mapOf(key)
+    const map = this.#getMapForKey(key)
     const [over, defaultAt] = [readId(map.get(key)), this.#env.wall()]
     const hasRoom = map.setDefault(key, value)
     overwriteBuffers(value)
@@ -343,11 +346,11 @@ export class SearchProgram {
   }
 
   #resolveStore(space: string, key: string): { store: Pick<SharedMap, 'get' | 'set' | 'delete'>; name: string } {
-    if (space === 'maps') return { store: this.#mapOf(key), name: key }
+    if (space === 'maps') return { store: this.#getMapForKey(key), name: key }
     return { store: this.#peer, name: space === 'beliefs' ? beliefPrefix + key : key }
   }
 
-  #mapOf(key: string): SharedMap {
+  #getMapForKey(key: string): SharedMap {
     return this.#maps[key.charCodeAt(0) & 1] as SharedMap
   }
 
@@ -387,7 +390,7 @@ export class SearchProgram {
     return hasRoom
   }
 
-  #view(): PeerSnapshot {
+  #readView(): PeerSnapshot {
     return readView(this.#peer, this.#maps, this.#setup.features, this.#retained)
   }
 }
@@ -399,7 +402,7 @@ type RepeatableCommand = Partial<
 }
 
 function readId(value: unknown): number | undefined {
-  return value === undefined ? undefined : idOf(value)
+  return value === undefined ? undefined : getValueId(value)
 }
 
 function codeOf(error: unknown): string {

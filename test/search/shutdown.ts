@@ -41,7 +41,7 @@ export interface StoppingProcess {
   readonly work: Dispatcher
   readonly clock: Pick<Clock, 'after'>
   /** Called for each `stop()` call. The process accepts work for `drainMs`, and aborts it `graceMs` after that. */
-  called(drainMs: number, graceMs: number): void
+  onStopCalled(drainMs: number, graceMs: number): void
 }
 
 /** Performs a `stop` step, and resolves when both `stop()` calls have finished. */
@@ -49,11 +49,11 @@ export async function runStop({ grace, drainMS, second }: StopStep, process: Sto
   const { peer, work, clock } = process
   let joined: Promise<void> | undefined
   const overlap = (): void => {
-    process.called(0, second?.grace ?? Infinity)
+    process.onStopCalled(0, second?.grace ?? Infinity)
     joined = (drainMS === undefined ? peer : work).stop({ grace: second?.grace })
   }
   const cancel = second && clock.after(second.afterMs, overlap)
-  process.called(drainMS ?? 0, grace)
+  process.onStopCalled(drainMS ?? 0, grace)
   await (drainMS === undefined ? work.stop({ grace }) : peer.stop({ drainMS, grace }))
   cancel?.()
   await joined

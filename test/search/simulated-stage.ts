@@ -11,7 +11,7 @@ import type { NetworkStep, World } from './plan.js'
 import { SearchProgram, type OperatorCommand, type ProcessSetup } from './program.js'
 import type { Stage } from './stage.js'
 
-const host = 'peers.test'
+const seedHostname = 'peers.test'
 /** How long a rejected handshake takes. */
 const rejectDelayMs = 20
 /** If this many events occur at one instant, the simulation is stuck in a loop. */
@@ -29,10 +29,10 @@ export class SimulatedStage implements Stage {
   readonly #machines: Machine[] = []
   readonly #programs = new Map<number, SearchProgram>()
   /** Whether code has run since promises last had a chance to settle. */
-  #hasRun = false
+  #hasRunSinceFlush = false
   /** The machines that the seed hostname resolves to, unless lookups are failing. */
-  #published: readonly number[] = []
-  #doLookupsFail = false
+  #dnsRecords: readonly number[] = []
+  #areLookupsFailing = false
   /** Whether the two sides of the partition reject each other's connections. */
   #isRejecting = false
 
@@ -56,24 +56,24 @@ export class SimulatedStage implements Stage {
     for (let atUs = time.nowUs, events = 0; !isDone() && time.step(untilUs); atUs = time.nowUs) {
       events = time.nowUs === atUs ? events + 1 : 0
       if (events > maxEventsPerInstant) throw new Error(`${events} events ran while no time passed`)
-      if (!this.#hasRun) continue
-      this.#hasRun = false
+      if (!this.#hasRunSinceFlush) continue
+      this.#hasRunSinceFlush = false
       await nextImmediate()
     }
   }
 
   addressOf(machine: number): string {
-    return this.#machine(machine).name
+    return this.#getOrCreateMachine(machine).name
   }
 
   setDNSRecords(machines: readonly number[]): readonly string[] {
-    this.#published = machines.map((index) => this.#machine(index).index)
-    this.#network.setName(host, this.#doLookupsFail ? [] : this.#published)
-    return [`${host}:${this.#machine(0).port}`]
+    this.#dnsRecords = machines.map((index) => this.#getOrCreateMachine(index).index)
+    this.#network.setName(seedHostname, this.#areLookupsFailing ? [] : this.#dnsRecords)
+    return [`${seedHostname}:${this.#getOrCreateMachine(0).port}`]
   }
 
   launch(index: number, setup: ProcessSetup, release: number | undefined): undefined {
-    const machine = this.#machine(index)
+    const machine = this.#getOrCreateMachine(index)
     const clock = machine.boot()
     const { epoch, host: address, port } = machine
     const transport = new DialCountingTransport(machine, this.#network)
@@ -118,20 +118,20 @@ export class SimulatedStage implements Stage {
 
   kill(machine: number, silently: boolean): void {
     this.#programs.delete(machine)
-    this.#machine(machine).crash(silently)
+    this.#getOrCreateMachine(machine).crash(silently)
   }
 
   stall(machine: number, ms: number): void {
-    this.#machine(machine).pause(ms)
+    this.#getOrCreateMachine(machine).pause(ms)
   }
 
   applyNetworkStep(step: NetworkStep): void {
     const network = this.#network
-    const indexOf = (machine: number): number => this.#machine(machine).index
+    const indexOf = (machine: number): number => this.#getOrCreateMachine(machine).index
     switch (step.op) {
       case 'lookups':
-        this.#doLookupsFail = true
-        return void this.setDNSRecords(this.#published)
+        this.#areLookupsFailing = true
+        return void this.setDNSRecords(this.#dnsRecords)
       case 'partition':
       case 'reject':
         this.#isRejecting = step.op === 'reject'
@@ -143,23 +143,23 @@ export class SimulatedStage implements Stage {
       case 'weather':
         return network.set(step.changes)
       case 'deafen':
-        for (const other of this.#others(step.machine)) network.cut(other, step.machine)
+        for (const other of this.#getOtherMachineIndices(step.machine)) network.cut(other, step.machine)
         return
       case 'narrow':
         for (const from of step.spared ?? []) {
-          for (const to of this.#others(from)) network.link(from, to, { mtu: Infinity })
+          for (const to of this.#getOtherMachineIndices(from)) network.link(from, to, { mtu: Infinity })
         }
         return network.set({ mtu: step.mtu })
       case 'throttle':
         for (const machine of step.machines) network.throttle(indexOf(machine), step.bandwidth)
         return
       case 'heal':
-        this.#doLookupsFail = this.#isRejecting = false
-        this.setDNSRecords(this.#published)
+        this.#areLookupsFailing = this.#isRejecting = false
+        this.setDNSRecords(this.#dnsRecords)
         network.set({ ...localNetwork, latencyMs: this.#world.latencyMs })
         return network.heal()
       case 'skew':
-        this.#machine(step.machine).clockSkewMs += step.ms
+        this.#getOrCreateMachine(step.machine).clockSkewMs += step.ms
     }
   }
 
@@ -168,15 +168,15 @@ export class SimulatedStage implements Stage {
     await nextImmediate()
   }
 
-  #others(index: number): number[] {
-    const machine = this.#machine(index)
+  #getOtherMachineIndices(index: number): number[] {
+    const machine = this.#getOrCreateMachine(index)
     return this.#machines.filter((other) => other !== machine).map((other) => other.index)
   }
 
-  #machine(index: number): Machine {
+  #getOrCreateMachine(index: number): Machine {
     while (this.#machines.length <= index) {
       const machine = new Machine(this.#time, this.#machines.length)
-      machine.beforeRun = () => (this.#hasRun = true)
+      machine.beforeRun = () => (this.#hasRunSinceFlush = true)
       this.#network.attach(machine)
       this.#machines.push(machine)
     }

@@ -4,7 +4,7 @@ import { timingPresets, type Command, type StartStep, type Step, type World } fr
 
 const dayMs = 86_400_000
 /** Once a run has started this many additional processes, no more actions are added. */
-const maxRestarts = 12
+const maxAdditionalStarts = 12
 
 /**
  * The size of a run. `huge` uses the real thresholds and millions of entries. `long` simulates every heartbeat for 60
@@ -26,19 +26,19 @@ export class StepGenerator {
   readonly #commands: CommandGenerator
   readonly #steps: Step[] = []
   /** The machines that should have a running process, oldest first. */
-  #up: number[] = []
-  #machines = 0
-  #starts = 0
-  #latest = 0
+  #runningMachines: number[] = []
+  #machineCount = 0
+  #startCount = 0
+  #lastPickedMachine = 0
   /**
    * How processes find each other: through a hostname, the first three addresses, only the first address, or any one
    * process.
    */
   readonly #seeding: 'name' | 'list' | 'first' | 'one'
   readonly #exitKinds: readonly Extract<Step, { op: 'end' }>['how'][]
-  readonly #listeningShare: number
+  readonly #listenerProbability: number
   /** The possible delays between two commands. */
-  readonly #gapsMs: readonly number[]
+  readonly #commandDelaysMs: readonly number[]
   /** How much more virtual time the run can afford, given that simulating heartbeats costs CPU time. */
   #timeBudgetMs: number
 
@@ -48,8 +48,8 @@ export class StepGenerator {
     this.#commands = new CommandGenerator(options.world, options.peers, random.fork('commands'))
     this.#seeding = this.#oneOf('name', 'list', 'first', 'one')
     this.#exitKinds = this.#pickSome(['stop', 'stop', 'drain', 'kill', 'vanish'])
-    this.#listeningShare = this.#oneOf(1, 1, 0.5, 0)
-    this.#gapsMs = this.#oneOf([0, 0, 1], [30, 1_500], [0, 0, 0, 1, 30, 1_500])
+    this.#listenerProbability = this.#oneOf(1, 1, 0.5, 0)
+    this.#commandDelaysMs = this.#oneOf([0, 0, 1], [30, 1_500], [0, 0, 0, 1, 30, 1_500])
     const peerSeconds = options.size === 'real' ? 60 : this.#oneOf(200, 200, 800, 4_000)
     this.#timeBudgetMs = ((peerSeconds * 1_000) / options.peers) * timingPresets[options.world.pace].slowness
   }
@@ -58,7 +58,7 @@ export class StepGenerator {
     const { size, peers } = this.#options
     this.#startAll()
     if (size === 'huge') return this.#writeMillions()
-    if (size === 'usual' && randomChance(this.#random, 0.2)) this.#sleep()
+    if (size === 'usual' && randomChance(this.#random, 0.2)) this.#suspendCluster()
     const actions = randomChance(this.#random, 0.1) ? [] : this.#pickSome(this.#availableActions())
     const rounds = 1 + this.#random.below(peers > 5 || size === 'real' ? 3 : 7)
     const oldAge = size === 'long' ? this.#random.below(rounds) : -1
@@ -68,12 +68,12 @@ export class StepGenerator {
       // Only simulate the 60 days while no seed is missing. With any timing preset, each peer retries a missing seed
       // every second, which would be five million attempts.
       if (round <= oldAge && (round === 0 || this.#haveAllSeeds())) agesAt = this.#steps.length
-      for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#starts < peers + maxRestarts; left--) {
+      for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#startCount < peers + maxAdditionalStarts; left--) {
         pick(this.#random, actions)?.()
         this.#addCommands(this.#oneOf(0, 1, 4))
       }
-      if (randomChance(this.#random, 0.1)) this.#wait(this.#takeFromBudget(this.#pastRetentionMs()))
-      this.#add({ op: 'settle' })
+      if (randomChance(this.#random, 0.1)) this.#addWait(this.#takeFromBudget(this.#pickTimePastRetention()))
+      this.#addSteps({ op: 'settle' })
     }
     if (agesAt !== undefined) this.#steps.splice(agesAt, 0, { op: 'wait', ms: 60 * dayMs }, { op: 'settle' })
     return this.#steps
@@ -82,40 +82,40 @@ export class StepGenerator {
   /** Whether every running process's seeds are also running. */
   #haveAllSeeds(): boolean {
     const starts = this.#steps.filter((step) => step.op === 'start')
-    return this.#up.every((machine) => {
+    return this.#runningMachines.every((machine) => {
       const seeds = starts.findLast((step) => step.machine === machine)?.seeds ?? []
-      return seeds === 'name' || seeds.every((seed) => this.#up.includes(seed))
+      return seeds === 'name' || seeds.every((seed) => this.#runningMachines.includes(seed))
     })
   }
 
   #availableActions(): (() => void)[] {
     const anywhere = [
-      () => this.#deploy(),
-      () => this.#replace(this.#pickMachine(), this.#oneOf(0, 1, 3_000), randomChance(this.#random, 0.7)),
-      () => this.#grow(),
-      () => this.#endSome(this.#oneOf(1, 1, 3, this.#up.length - 1)),
+      () => this.#addRollingDeploy(),
+      () => this.#replaceProcess(this.#pickMachine(), this.#oneOf(0, 1, 3_000), randomChance(this.#random, 0.7)),
+      () => this.#addProcesses(),
+      () => this.#endRandomProcesses(this.#oneOf(1, 1, 3, this.#runningMachines.length - 1)),
       () => this.#stopAfterBurst(),
       () =>
-        this.#add({
+        this.#addSteps({
           op: 'cycle',
           machine: this.#pickMachine(),
-          ms: this.#takeFromBudget(this.#oneOf(0, 50, 5_000, this.#pastRetentionMs())),
+          ms: this.#takeFromBudget(this.#oneOf(0, 50, 5_000, this.#pickTimePastRetention())),
         }),
       () => this.#restartAll(),
       () => this.#restartSeeds(),
       () => this.#runScriptAlone(),
       () => this.#fillLimits(),
-      () => this.#add({ op: 'stall', machine: this.#pickMachine(), ms: this.#oneOf(10, 50, 100, 1_000, 6_000) }),
+      () => this.#addSteps({ op: 'stall', machine: this.#pickMachine(), ms: this.#oneOf(10, 50, 100, 1_000, 6_000) }),
     ]
     if (this.#options.size === 'real') return anywhere
     return [
       ...anywhere,
       () => this.#isolateProcess(),
       () => this.#isolateProcess(),
-      () => this.#add({ op: 'wait', ms: this.#takeFromBudget(this.#pastRetentionMs()) }),
-      () => this.#sleep(),
+      () => this.#addSteps({ op: 'wait', ms: this.#takeFromBudget(this.#pickTimePastRetention()) }),
+      () => this.#suspendCluster(),
       () =>
-        this.#add({
+        this.#addSteps({
           op: 'skew',
           machine: this.#pickMachine(),
           ms: this.#oneOf(1, -1) * this.#oneOf(5_000, 30 * dayMs),
@@ -130,17 +130,17 @@ export class StepGenerator {
 
   #startAll(): void {
     const machines = Array.from({ length: this.#options.peers }, (_, machine) => machine)
-    this.#machines = Math.max(this.#machines, machines.length)
+    this.#machineCount = Math.max(this.#machineCount, machines.length)
     const gapMs = this.#oneOf(0, 0, 1, 300)
     for (const machine of shuffle(this.#random, machines)) {
-      this.#start(machine)
-      this.#wait(gapMs)
+      this.#startProcess(machine)
+      this.#addWait(gapMs)
     }
-    if (randomChance(this.#random, 0.8)) this.#add({ op: 'settle' })
+    if (randomChance(this.#random, 0.8)) this.#addSteps({ op: 'settle' })
   }
 
   #restartAll(): void {
-    for (const machine of this.#up) this.#end(machine)
+    for (const machine of this.#runningMachines) this.#endProcess(machine)
     this.#startAll()
   }
 
@@ -150,86 +150,93 @@ export class StepGenerator {
    */
   #restartSeeds(): void {
     const count = this.#seeding === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
-    const seeds = this.#up.filter((machine) => machine < count)
-    const others = this.#up.filter((machine) => machine >= count)
-    if (randomChance(this.#random, 0.7)) this.#add({ op: 'settle' })
-    for (const machine of seeds) this.#end(machine)
-    this.#wait(this.#oneOf(0, 300, 2_500, 8_000))
+    const seeds = this.#runningMachines.filter((machine) => machine < count)
+    const others = this.#runningMachines.filter((machine) => machine >= count)
+    if (randomChance(this.#random, 0.7)) this.#addSteps({ op: 'settle' })
+    for (const machine of seeds) this.#endProcess(machine)
+    this.#addWait(this.#oneOf(0, 300, 2_500, 8_000))
     for (const machine of seeds) {
-      this.#start(machine)
-      this.#wait(this.#oneOf(0, 1, 700))
+      this.#startProcess(machine)
+      this.#addWait(this.#oneOf(0, 1, 700))
     }
-    if (randomChance(this.#random, 0.7)) this.#add({ op: 'ready' })
-    else this.#wait(5)
-    if (randomChance(this.#random, 0.6)) for (const machine of others.slice(0, 4)) this.#replace(machine, 0, true)
+    if (randomChance(this.#random, 0.7)) this.#addSteps({ op: 'ready' })
+    else this.#addWait(5)
+    if (randomChance(this.#random, 0.6))
+      for (const machine of others.slice(0, 4)) this.#replaceProcess(machine, 0, true)
   }
 
   /** Runs a process that writes and stops while the rest of the cluster is down. */
   #runScriptAlone(): void {
-    const [machine, seed] = [this.#machines++, this.#up[0]]
-    for (const each of this.#up) this.#end(each)
-    this.#wait(1)
-    this.#start(machine, seed)
-    this.#wait(this.#oneOf(0, 100, 6_000))
+    const [machine, seed] = [this.#machineCount++, this.#runningMachines[0]]
+    for (const each of this.#runningMachines) this.#endProcess(each)
+    this.#addWait(1)
+    this.#startProcess(machine, seed)
+    this.#addWait(this.#oneOf(0, 100, 6_000))
     this.#addCommands(2)
-    this.#end(machine, 'stop')
+    this.#endProcess(machine, 'stop')
     this.#startAll()
   }
 
   /** Starts a process while its DNS lookups fail, or while the other peers reject it. */
   #startWithFailingJoin(): void {
-    const machine = this.#machines++
+    const machine = this.#machineCount++
     const failsToLookUp = this.#seeding === 'name' && randomChance(this.#random, 0.7)
-    this.#add(failsToLookUp ? { op: 'lookups' } : { op: 'reject', machines: [machine] })
-    this.#start(machine)
-    this.#wait(this.#oneOf(100, 3_000, 7_000, 7_000))
-    this.#add({ op: 'heal' })
+    this.#addSteps(failsToLookUp ? { op: 'lookups' } : { op: 'reject', machines: [machine] })
+    this.#startProcess(machine)
+    this.#addWait(this.#oneOf(100, 3_000, 7_000, 7_000))
+    this.#addSteps({ op: 'heal' })
   }
 
   /** Performs a rolling deploy of up to eight processes, in any order and at any speed. */
-  #deploy(): void {
-    const machines = randomChance(this.#random, 0.5) ? [...this.#up] : shuffle(this.#random, [...this.#up])
+  #addRollingDeploy(): void {
+    const machines = randomChance(this.#random, 0.5)
+      ? [...this.#runningMachines]
+      : shuffle(this.#random, [...this.#runningMachines])
     const inPlace = randomChance(this.#random, 0.5)
-    const [downMs, gapMs] = [this.#oneOf(0, 0, 200, 3_000), this.#oneOf(0, 0, 500, 5_000, this.#pastRetentionMs() / 5)]
+    const [downMs, gapMs] = [
+      this.#oneOf(0, 0, 200, 3_000),
+      this.#oneOf(0, 0, 500, 5_000, this.#pickTimePastRetention() / 5),
+    ]
     for (const machine of machines.slice(0, 8)) {
-      this.#replace(machine, downMs, inPlace)
+      this.#replaceProcess(machine, downMs, inPlace)
       this.#addCommands(this.#oneOf(0, 0, 1))
-      this.#wait(this.#takeFromBudget(gapMs))
+      this.#addWait(this.#takeFromBudget(gapMs))
     }
   }
 
-  #replace(machine: number, downMs: number, inPlace: boolean): void {
+  #replaceProcess(machine: number, downMs: number, inPlace: boolean): void {
     if (inPlace) {
-      this.#end(machine)
-      this.#wait(downMs)
+      this.#endProcess(machine)
+      this.#addWait(downMs)
     }
-    this.#start(inPlace ? machine : this.#machines++)
-    if (randomChance(this.#random, 0.85)) this.#add({ op: 'ready' })
-    if (!inPlace) this.#end(machine)
+    this.#startProcess(inPlace ? machine : this.#machineCount++)
+    if (randomChance(this.#random, 0.85)) this.#addSteps({ op: 'ready' })
+    if (!inPlace) this.#endProcess(machine)
   }
 
   /**
    * Adds processes. If each has a single seed, it joins through the previous one, which may itself still be joining.
    */
-  #grow(): void {
-    for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#up.length < this.#options.peers + 3; left--) {
-      this.#start(this.#machines++, this.#up.at(-1))
+  #addProcesses(): void {
+    for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#runningMachines.length < this.#options.peers + 3; left--) {
+      this.#startProcess(this.#machineCount++, this.#runningMachines.at(-1))
     }
   }
 
-  #endSome(count: number): void {
+  #endRandomProcesses(count: number): void {
     const how = this.#oneOf(...this.#exitKinds)
-    for (const machine of shuffle(this.#random, this.#up.slice(0, -1)).slice(0, count)) this.#end(machine, how)
+    for (const machine of shuffle(this.#random, this.#runningMachines.slice(0, -1)).slice(0, count))
+      this.#endProcess(machine, how)
   }
 
   #stopAfterBurst(): void {
     const machine = this.#pickMachine()
-    if (randomChance(this.#random, 0.5)) this.#add({ op: 'settle' })
-    this.#run(machine, this.#commands.burst())
-    this.#wait(this.#oneOf(0, 0, 2))
-    this.#end(machine, 'stop')
-    this.#wait(this.#oneOf(0, 3_000))
-    this.#start(randomChance(this.#random, 0.3) ? machine : this.#machines++)
+    if (randomChance(this.#random, 0.5)) this.#addSteps({ op: 'settle' })
+    this.#addCommand(machine, this.#commands.burst())
+    this.#addWait(this.#oneOf(0, 0, 2))
+    this.#endProcess(machine, 'stop')
+    this.#addWait(this.#oneOf(0, 3_000))
+    this.#startProcess(randomChance(this.#random, 0.3) ? machine : this.#machineCount++)
   }
 
   /**
@@ -237,22 +244,24 @@ export class StepGenerator {
    * changing.
    */
   #isolateProcess(): void {
-    const machine = pick(this.#random, this.#up) ?? 0
-    const ms = this.#takeFromBudget(this.#oneOf(4_000, this.#pastRetentionMs(), 3 * this.#pastRetentionMs()))
+    const machine = pick(this.#random, this.#runningMachines) ?? 0
+    const ms = this.#takeFromBudget(
+      this.#oneOf(4_000, this.#pickTimePastRetention(), 3 * this.#pickTimePastRetention()),
+    )
     const isCutOff = randomChance(this.#random, 0.5)
-    this.#add(isCutOff ? { op: 'partition', machines: [machine] } : { op: 'stall', machine, ms })
+    this.#addSteps(isCutOff ? { op: 'partition', machines: [machine] } : { op: 'stall', machine, ms })
     for (const share of [0.8, 0.1]) {
       this.#addCommands(this.#oneOf(2, 8))
       const other = this.#pickMachine()
-      if (other !== machine && randomChance(this.#random, 0.5)) this.#replace(other, 0, false)
-      this.#wait(ms * share)
+      if (other !== machine && randomChance(this.#random, 0.5)) this.#replaceProcess(other, 0, false)
+      this.#addWait(ms * share)
     }
-    if (isCutOff && randomChance(this.#random, 0.2)) this.#add({ op: 'suspend', ms: this.#oneOf(1.1, 8) * dayMs })
-    this.#wait(ms * 0.1)
-    if (isCutOff) this.#add({ op: 'heal' })
+    if (isCutOff && randomChance(this.#random, 0.2)) this.#addSteps({ op: 'suspend', ms: this.#oneOf(1.1, 8) * dayMs })
+    this.#addWait(ms * 0.1)
+    if (isCutOff) this.#addSteps({ op: 'heal' })
   }
 
-  #start(machine: number, through = pick(this.#random, this.#up)): void {
+  #startProcess(machine: number, through = pick(this.#random, this.#runningMachines)): void {
     const { world, releases } = this.#options
     const one = through === undefined ? [] : [through]
     const seeds = {
@@ -266,23 +275,23 @@ export class StepGenerator {
       machine,
       seeds: seeds[this.#seeding],
       profile: this.#random.below(world.profiles.length),
-      listens: randomChance(this.#random, this.#listeningShare),
+      listens: randomChance(this.#random, this.#listenerProbability),
     }
     // This number is always generated, so that a seed produces the same steps with and without earlier releases.
     const release = this.#random.below(2 * Math.max(1, releases))
-    this.#starts++
-    this.#add(release < releases ? { ...step, release } : step)
-    this.#up = [...this.#up.filter((other) => other !== machine), machine]
-    this.#setDefault(machine)
+    this.#startCount++
+    this.#addSteps(release < releases ? { ...step, release } : step)
+    this.#runningMachines = [...this.#runningMachines.filter((other) => other !== machine), machine]
+    this.#maybeAddSetDefault(machine)
   }
 
-  #end(machine: number, how = this.#oneOf(...this.#exitKinds)): void {
-    this.#add({ op: 'end', machine, how })
-    this.#up = this.#up.filter((other) => other !== machine)
+  #endProcess(machine: number, how = this.#oneOf(...this.#exitKinds)): void {
+    this.#addSteps({ op: 'end', machine, how })
+    this.#runningMachines = this.#runningMachines.filter((other) => other !== machine)
   }
 
-  #sleep(): void {
-    this.#add({ op: 'suspend', ms: this.#random.below(60 * dayMs) }, { op: 'settle' })
+  #suspendCluster(): void {
+    this.#addSteps({ op: 'suspend', ms: this.#random.below(60 * dayMs) }, { op: 'settle' })
   }
 
   // ---- Network faults
@@ -291,9 +300,9 @@ export class StepGenerator {
     const [from, to] = [this.#pickMachine(), this.#pickMachine()]
     const weather = { loss: this.#oneOf(0.01, 0.1, 0.4), duplication: 0.05, reordering: this.#oneOf(0, 0.3) }
     const blocked = this.#oneOf({ datagrams: false }, { streams: false }, { datagrams: false, streams: false })
-    this.#add(
+    this.#addSteps(
       this.#oneOf<Step>(
-        { op: 'partition', machines: this.#up.filter(() => randomChance(this.#random, 0.5)) },
+        { op: 'partition', machines: this.#runningMachines.filter(() => randomChance(this.#random, 0.5)) },
         { op: 'link', from, to, changes: blocked },
         { op: 'clog', from, to, ms: this.#oneOf(100, 3_000, 15_000) },
         { op: 'weather', changes: weather },
@@ -301,58 +310,58 @@ export class StepGenerator {
       ),
     )
     this.#addCommands(this.#oneOf(0, 4))
-    this.#wait(this.#oneOf(0, 500, 4_000, 15_000))
-    if (randomChance(this.#random, 0.5)) this.#add({ op: 'heal' })
+    this.#addWait(this.#oneOf(0, 500, 4_000, 15_000))
+    if (randomChance(this.#random, 0.5)) this.#addSteps({ op: 'heal' })
   }
 
   // ---- Application commands
 
   #addCommands(count: number): void {
     for (let i = 0; i < count; i++) {
-      this.#run(this.#pickMachine(), this.#commands.next())
-      this.#wait(this.#oneOf(...this.#gapsMs))
-      this.#setDefault(this.#up[i % this.#up.length] ?? 0)
+      this.#addCommand(this.#pickMachine(), this.#commands.next())
+      this.#addWait(this.#oneOf(...this.#commandDelaysMs))
+      this.#maybeAddSetDefault(this.#runningMachines[i % this.#runningMachines.length] ?? 0)
     }
   }
 
-  #setDefault(machine: number): void {
+  #maybeAddSetDefault(machine: number): void {
     const command = this.#commands.default()
-    if (command !== undefined) this.#run(machine, command)
+    if (command !== undefined) this.#addCommand(machine, command)
   }
 
   #fillLimits(): void {
-    for (const machine of this.#up.slice(0, this.#oneOf(1, 3))) {
-      for (const command of this.#commands.fill()) this.#run(machine, command)
+    for (const machine of this.#runningMachines.slice(0, this.#oneOf(1, 3))) {
+      for (const command of this.#commands.fill()) this.#addCommand(machine, command)
     }
   }
 
   /** Writes millions of entries, and then starts a peer that has to fetch them. */
   #writeMillions(): Step[] {
     const writing = { shape: 'number', size: 0, heedsDrain: true } as const
-    const [first = 0, second = 0] = this.#up
+    const [first = 0, second = 0] = this.#runningMachines
     const count = (min: number, max: number): number => min + this.#random.below(max - min)
     const own: Command = { op: 'set', space: 'keys', key: 'a', count: count(350_000, 500_000), ...writing }
     const said = { durationMS: 20_000, newcomers: true, buffer: false }
     for (let round = 0; round < 2; round++) {
-      this.#run(first, own)
-      this.#run(second, { op: 'set', space: 'maps', key: 'a', count: count(100_000, 350_000), ...writing })
-      this.#run(second, { op: 'say', count: count(350_000, 500_000), ...said, ...writing })
-      this.#add({ op: 'wait', ms: 30_000 })
+      this.#addCommand(first, own)
+      this.#addCommand(second, { op: 'set', space: 'maps', key: 'a', count: count(100_000, 350_000), ...writing })
+      this.#addCommand(second, { op: 'say', count: count(350_000, 500_000), ...said, ...writing })
+      this.#addSteps({ op: 'wait', ms: 30_000 })
     }
-    this.#run(first, { op: 'delete', space: 'keys', key: 'a', count: count(1, own.count) })
-    this.#add({ op: 'settle' })
-    this.#start(this.#machines++)
+    this.#addCommand(first, { op: 'delete', space: 'keys', key: 'a', count: count(1, own.count) })
+    this.#addSteps({ op: 'settle' })
+    this.#startProcess(this.#machineCount++)
     return this.#steps
   }
 
-  #run(machine: number, command: Command): void {
-    this.#add({ op: 'run', machine, command })
+  #addCommand(machine: number, command: Command): void {
+    this.#addSteps({ op: 'run', machine, command })
   }
 
   // ---- Helpers
 
   /** Returns a duration that is slightly longer than one of the retention periods. */
-  #pastRetentionMs(): number {
+  #pickTimePastRetention(): number {
     const { profiles, deletionMS } = this.#options.world
     return 1.1 * this.#oneOf(this.#oneOf(...profiles).forgetAfterMS, Math.min(deletionMS, 600_000), 60_000)
   }
@@ -363,11 +372,11 @@ export class StepGenerator {
     return Math.round(granted)
   }
 
-  #wait(ms: number): void {
-    if (ms > 0) this.#add({ op: 'wait', ms: Math.round(ms) })
+  #addWait(ms: number): void {
+    if (ms > 0) this.#addSteps({ op: 'wait', ms: Math.round(ms) })
   }
 
-  #add(...steps: Step[]): void {
+  #addSteps(...steps: Step[]): void {
     this.#steps.push(...steps)
   }
 
@@ -376,8 +385,10 @@ export class StepGenerator {
    * active.
    */
   #pickMachine(): number {
-    const isSame = this.#up.includes(this.#latest) && randomChance(this.#random, 0.5)
-    return (this.#latest = isSame ? this.#latest : (pick(this.#random, this.#up) ?? 0))
+    const isSame = this.#runningMachines.includes(this.#lastPickedMachine) && randomChance(this.#random, 0.5)
+    return (this.#lastPickedMachine = isSame
+      ? this.#lastPickedMachine
+      : (pick(this.#random, this.#runningMachines) ?? 0))
   }
 
   /** Returns one or more of the items, at random. */

@@ -18,7 +18,7 @@ const maxMtu = 1_420
 const minPeers = 3
 /** In larger clusters the waits take too much CPU time, and each short-lived peer has to copy all the data. */
 const maxPeers = 30
-const visitLimits = { maxPeers: 6, maxBytes: 50_000 }
+const shortLivedPeerLimits = { maxPeers: 6, maxBytes: 50_000 }
 
 /**
  * Generates final rounds that each inject one sustained fault into a settled cluster. While the fault is active, the
@@ -30,76 +30,81 @@ export class SustainedFaultGenerator {
   readonly #random: Random
   readonly #steps: Step[] = []
   readonly #features: readonly ('keys' | 'maps' | 'events')[]
-  #machines: number
-  #writes = 0
+  #machineCount: number
+  #writeCount = 0
 
   constructor(before: Plan, random: Random) {
     this.#basePlan = before
     this.#world = before.world
     this.#random = random
     this.#features = before.world.features.filter((name) => name === 'keys' || name === 'maps' || name === 'events')
-    this.#machines = 1 + Math.max(...before.steps.map((step) => ('machine' in step ? step.machine : 0)))
+    this.#machineCount = 1 + Math.max(...before.steps.map((step) => ('machine' in step ? step.machine : 0)))
   }
 
   generate(): Step[] {
-    const { length } = this.#running()
+    const { length } = this.#getRunningPeers()
     if (length === 0 || length > maxPeers) return []
-    const hasVisitors = this.#canAffordVisitors() && randomChance(this.#random, 0.6)
-    const [deafen, narrow, endSeed] = [() => this.#deafen(), () => this.#lowerMTU(), () => this.#endSeed()]
+    const hasVisitors = this.#canAffordShortLivedPeers() && randomChance(this.#random, 0.6)
+    const [deafen, narrow, endSeed] = [
+      () => this.#blockInboundTraffic(),
+      () => this.#lowerMTU(),
+      () => this.#terminateSeed(),
+    ]
     // Short-lived peers are soon forgotten, so start with the faults that interact with large digests.
     const faults = hasVisitors ? [endSeed, narrow, deafen] : shuffle(this.#random, [deafen, narrow, endSeed])
     for (const startFault of faults.slice(0, this.#oneOf(1, 2, 3))) {
-      while (this.#running().length < minPeers) this.#add(this.#joinStep(), { op: 'ready' })
-      if (hasVisitors && startFault === endSeed) this.#visit()
-      if (this.#steps.length > 0 && this.#steps.at(-1) !== settle) this.#add(settle)
+      while (this.#getRunningPeers().length < minPeers) this.#addSteps(this.#createJoinStep(), { op: 'ready' })
+      if (hasVisitors && startFault === endSeed) this.#addShortLivedPeers()
+      if (this.#steps.length > 0 && this.#steps.at(-1) !== settle) this.#addSteps(settle)
       startFault()
       for (let left = this.#oneOf(1, 2, 3); left > 0; left--) this.#writeAndInspect()
-      this.#add(settle)
+      this.#addSteps(settle)
     }
     return this.#steps
   }
 
   // ---- Faults
 
-  #deafen(): void {
-    this.#add({ op: 'deafen', machine: this.#randomPeer().machine })
+  #blockInboundTraffic(): void {
+    this.#addSteps({ op: 'deafen', machine: this.#randomPeer().machine })
   }
 
   #lowerMTU(): void {
-    if (randomChance(this.#random, 0.3)) this.#add(this.#joinStep())
-    this.#add({ op: 'narrow', mtu: this.#oneOf(minMtu, minMtu, this.#between(minMtu, maxMtu)) })
+    if (randomChance(this.#random, 0.3)) this.#addSteps(this.#createJoinStep())
+    this.#addSteps({ op: 'narrow', mtu: this.#oneOf(minMtu, minMtu, this.#randomBetween(minMtu, maxMtu)) })
   }
 
   /** Terminates a seed peer, or any process if the seeds are a hostname or are already down. */
-  #endSeed(): void {
-    const running = this.#running()
+  #terminateSeed(): void {
+    const running = this.#getRunningPeers()
     const isSeed = ({ machine }: StartStep): boolean =>
       running.some((other) => other.machine !== machine && other.seeds !== 'name' && other.seeds.includes(machine))
     const { machine } = pick(this.#random, running.filter(isSeed)) ?? this.#randomPeer()
-    this.#add({ op: 'end', machine, how: this.#oneOf('stop', 'kill', 'vanish') })
+    this.#addSteps({ op: 'end', machine, how: this.#oneOf('stop', 'kill', 'vanish') })
   }
 
   /** Makes so many peers join and leave that a digest of all logs nearly fills a datagram, or no longer fits. */
-  #visit(): void {
-    const count = this.#between(140, 200)
-    this.#add({ op: 'visit', first: this.#machines, count, seed: this.#randomPeer().machine })
-    this.#machines += count
+  #addShortLivedPeers(): void {
+    const count = this.#randomBetween(140, 200)
+    this.#addSteps({ op: 'visit', first: this.#machineCount, count, seed: this.#randomPeer().machine })
+    this.#machineCount += count
   }
 
-  #canAffordVisitors(): boolean {
+  #canAffordShortLivedPeers(): boolean {
     const sizes = commandsIn(this.#basePlan.steps).map((command) =>
       'count' in command ? command.count * (100 + ('shape' in command ? maxEncodedBytes(command) : 0)) : 0,
     )
     // A departed peer's log appears in digests for half of this time.
     const [forgetMs] = limitRange(this.#basePlan, 'forgetAfterMS')
     const isSmall =
-      this.#running().length <= visitLimits.maxPeers && sizes.reduce((a, b) => a + b, 0) <= visitLimits.maxBytes
+      this.#getRunningPeers().length <= shortLivedPeerLimits.maxPeers &&
+      sizes.reduce((a, b) => a + b, 0) <= shortLivedPeerLimits.maxBytes
     return isSmall && forgetMs >= 120_000
   }
 
-  #joinStep(): StartStep {
+  #createJoinStep(): StartStep {
     const model = this.#randomPeer()
-    return { ...model, machine: this.#machines++, seeds: model.seeds === 'name' ? 'name' : [model.machine] }
+    return { ...model, machine: this.#machineCount++, seeds: model.seeds === 'name' ? 'name' : [model.machine] }
   }
 
   // ---- Workload
@@ -107,38 +112,41 @@ export class SustainedFaultGenerator {
   /** Each writer is idle before and after its write, because another write could dislodge a stuck batch. */
   #writeAndInspect(): void {
     const { slowness } = timingPresets[this.#world.pace]
-    this.#add({ op: 'wait', ms: this.#oneOf(1, 1_000, 4_000) * slowness })
-    for (const { machine } of shuffle(this.#random, this.#running()).slice(0, 4)) {
+    this.#addSteps({ op: 'wait', ms: this.#oneOf(1, 1_000, 4_000) * slowness })
+    for (const { machine } of shuffle(this.#random, this.#getRunningPeers()).slice(0, 4)) {
       const feature = pick(this.#random, this.#features)
-      if (feature !== undefined) this.#add({ op: 'run', machine, command: this.#command(feature, slowness) })
+      if (feature !== undefined)
+        this.#addSteps({ op: 'run', machine, command: this.#createWriteCommand(feature, slowness) })
     }
-    this.#add({ op: 'wait', ms: agreementMs * slowness }, { op: 'inspect' })
+    this.#addSteps({ op: 'wait', ms: agreementMs * slowness }, { op: 'inspect' })
   }
 
   /** Generates a batch of writes, which usually almost fills a datagram. */
-  #command(feature: 'keys' | 'maps' | 'events', slowness: number): Command {
+  #createWriteCommand(feature: 'keys' | 'maps' | 'events', slowness: number): Command {
     const count = this.#oneOf(1, 1, 1, 2, 5)
-    const bytes = randomChance(this.#random, 0.7) ? this.#between(1_100, 1_400) : 2 ** (4 + 12 * this.#random.unit())
+    const bytes = randomChance(this.#random, 0.7)
+      ? this.#randomBetween(1_100, 1_400)
+      : 2 ** (4 + 12 * this.#random.unit())
     const writing = { shape: 'bytes', size: Math.round(bytes / count), count, heedsDrain: false } as const
-    if (feature !== 'events') return { op: 'set', space: feature, key: `lasting ${this.#writes++}.`, ...writing }
+    if (feature !== 'events') return { op: 'set', space: feature, key: `lasting ${this.#writeCount++}.`, ...writing }
     return { op: 'say', ...writing, durationMS: 2 * agreementMs * slowness, newcomers: true, buffer: false }
   }
 
   // ---- Helpers
 
-  #running(): StartStep[] {
+  #getRunningPeers(): StartStep[] {
     return runningAfter([...this.#basePlan.steps, ...this.#steps])
   }
 
   #randomPeer(): StartStep {
-    return this.#oneOf(...this.#running())
+    return this.#oneOf(...this.#getRunningPeers())
   }
 
-  #add(...steps: Step[]): void {
+  #addSteps(...steps: Step[]): void {
     this.#steps.push(...steps)
   }
 
-  #between(min: number, max: number): number {
+  #randomBetween(min: number, max: number): number {
     return min + this.#random.below(max - min + 1)
   }
 

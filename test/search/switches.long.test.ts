@@ -4,7 +4,7 @@ import t from 'tap'
 import { knownIssues } from './known-issues.js'
 import { readPlan } from './plan-file.js'
 import { run } from './run.js'
-import { applySwitches, switchesFor } from './switches.js'
+import { applySwitches, getSwitchNames } from './switches.js'
 
 const folder = join(import.meta.dirname, 'kept')
 const kept = readdirSync(folder).map((file) => file.replace(/\.json$/, ''))
@@ -25,10 +25,10 @@ for (const name of kept) {
   t.test(
     `the bug ${name} ${name in knownIssues ? 'still occurs, and its switch avoids it' : 'stays fixed'}`,
     async (t) => {
-      t.strictSame(await broken(name, switchesFor(false)), [])
+      t.strictSame(await broken(name, getSwitchNames(false)), [])
       if (!(name in knownIssues)) return
       const { rule } = await readPlan(join(folder, `${name}.json`))
-      const others = switchesFor(false).filter((other) => other !== name)
+      const others = getSwitchNames(false).filter((other) => other !== name)
       t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
     },
   )

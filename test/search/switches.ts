@@ -47,7 +47,7 @@ export function hasDiscoveryBugs({ version = '' }: Release): boolean {
 }
 
 /** Returns the names of the switches for the bugs that a run must avoid. */
-export function switchesFor(
+export function getSwitchNames(
   includeThroughV15: boolean,
   includeThroughV12 = includeThroughV15,
   includeThroughV11 = includeThroughV12,

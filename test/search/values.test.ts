@@ -1,6 +1,14 @@
 import t from 'tap'
 import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
-import { maxEncodedBytes, corruptId, flatShapes, idOf, createValue, nestedShapes, overwriteBuffers } from './values.js'
+import {
+  maxEncodedBytes,
+  corruptId,
+  flatShapes,
+  getValueId,
+  createValue,
+  nestedShapes,
+  overwriteBuffers,
+} from './values.js'
 
 const id = 7_000_000_042
 
@@ -8,7 +16,10 @@ t.test('a generated value keeps its ID when encoded, and fits its estimated size
   for (const shape of [...flatShapes, ...nestedShapes]) {
     for (const size of [0, 1, 30]) {
       const bytes = encodeValue(createValue(id, { shape, size }), Infinity).slice()
-      t.ok(idOf(decodeValue(bytes)) === id && bytes.length <= maxEncodedBytes({ shape, size }), `${shape} of ${size}`)
+      t.ok(
+        getValueId(decodeValue(bytes)) === id && bytes.length <= maxEncodedBytes({ shape, size }),
+        `${shape} of ${size}`,
+      )
     }
   }
 })
@@ -19,5 +30,5 @@ t.test('a truncated or overwritten value is reported as damaged', async (t) => {
   const record = createValue(id, { shape: 'record', size: 50 })
   overwriteBuffers(record)
   const values = [text.slice(0, -1), `${text.slice(0, -1)}y`, bytes.subarray(0, -1), Buffer.from(bytes).fill(1, 49)]
-  for (const value of [...values, record, undefined, {}]) t.equal(idOf(value), corruptId)
+  for (const value of [...values, record, undefined, {}]) t.equal(getValueId(value), corruptId)
 })

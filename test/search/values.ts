@@ -40,7 +40,7 @@ export function createValue(id: number, { shape, size }: Payload): unknown {
 }
 
 /** Returns a value's ID, or {@link corruptId} if the value isn't intact. */
-export function idOf(value: unknown): number {
+export function getValueId(value: unknown): number {
   if (typeof value === 'number') return value
   if (typeof value === 'string') {
     const [id = NaN, length = NaN] = value.split(' ', 2).map(Number)
@@ -52,11 +52,11 @@ export function idOf(value: unknown): number {
     const id = value.readDoubleBE(0)
     return value.equals(createBuffer(id, value.length)) ? id : corruptId
   }
-  if (Array.isArray(value)) return idOf(value[0])
-  if (value instanceof Map || value instanceof Set) return idOf(value.values().next().value)
+  if (Array.isArray(value)) return getValueId(value[0])
+  if (value instanceof Map || value instanceof Set) return getValueId(value.values().next().value)
   const { inner, at, body } = Object(value) as Record<string, unknown>
-  if (inner !== undefined) return idOf(inner)
-  return at instanceof Date && at.getTime() === idOf(body) ? at.getTime() : corruptId
+  if (inner !== undefined) return getValueId(inner)
+  return at instanceof Date && at.getTime() === getValueId(body) ? at.getTime() : corruptId
 }
 
 /** Zeroes a value's buffers, like a program that reuses them. */

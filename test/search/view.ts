@@ -2,7 +2,7 @@ import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import type { PeerSnapshot } from './facts.js'
 import type { Feature } from './plan.js'
-import { idOf, idsPerProcess } from './values.js'
+import { getValueId, idsPerProcess } from './values.js'
 
 /** The prefix of the keys that all peers `believe`. */
 export const beliefPrefix = 'believed:'
@@ -21,13 +21,13 @@ export function readView(
   for (const owner of [peer.name, ...peer.allPeers()]) {
     const ids = new Map<string, number>()
     for (const key of peer.getRemoteKeys(owner)) {
-      if (!key.startsWith(beliefPrefix)) ids.set(key, idOf(peer.getRemote(owner, key)))
-      else if (owner === peer.name) beliefs.set(key.slice(beliefPrefix.length), idOf(peer.get(key)))
+      if (!key.startsWith(beliefPrefix)) ids.set(key, getValueId(peer.getRemote(owner, key)))
+      else if (owner === peer.name) beliefs.set(key.slice(beliefPrefix.length), getValueId(peer.get(key)))
     }
     keys.set(owner, ids)
   }
   const maps = new Map<string, number>()
-  for (const map of sharedMaps) for (const [key, value] of map) maps.set(key, idOf(value))
+  for (const map of sharedMaps) for (const [key, value] of map) maps.set(key, getValueId(value))
   const entries = features.includes('presence') ? [...peer.presence('online').list().values()].flat() : []
   return {
     live: peer.livePeers(),
@@ -35,9 +35,9 @@ export function readView(
     beliefs,
     maps,
     mapSize: sharedMaps.reduce((sum, { size }) => sum + size, 0),
-    presence: entries.map((entry) => [idOf(entry.meta), entry.peer]),
+    presence: entries.map((entry) => [getValueId(entry.meta), entry.peer]),
     counter: features.includes('counters') ? peer.counter('total').value : 0,
-    altered: retained.filter(([value, id]) => idOf(value) !== id).map(([, id]) => id),
+    altered: retained.filter(([value, id]) => getValueId(value) !== id).map(([, id]) => id),
   }
 }
 

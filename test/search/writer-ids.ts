@@ -39,7 +39,7 @@ export class WriterIdWatcher {
 
   /** Call this after each increment of the `total` counter. */
   recordIncrement(amount: number): void {
-    const id = this.#gossip.writerIds.use()
+    const id = this.#gossip.writerIds.getOrAssignId()
     this.#report({ is: 'id:used', id, amount, isInherited: !this.#created.has(id) })
   }
 

@@ -19,7 +19,7 @@ function harness() {
         pending = { resolve, reject }
       })
     },
-    failed: (error) => errors.push(error),
+    onEventsLost: (error) => errors.push(error),
   })
   const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
   const confirm = async (error?: Error): Promise<void> => {

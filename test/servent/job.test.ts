@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import t from 'tap'
 import { type Job, Servent, type WorkerCallback } from '../../lib/servent/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
 /** Collects a job's events until shortly after it ends. */
 async function toEnd<A extends readonly unknown[]>(job: Job<A>): Promise<unknown[]> {
@@ -110,7 +110,7 @@ t.test('waits for the callback if the function can receive one, regardless of it
     (...params: unknown[]) => later(params[0]),
     async (...params: unknown[]) => void later(params[0]),
   ]
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     for (const [i, work] of works.entries()) {
       t.strictSame(await toEnd(servent.createWorker(`w${i}`, work).distribute().run()), ['called back', 'end'])
     }

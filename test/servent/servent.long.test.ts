@@ -3,15 +3,15 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
-import { fileMs } from '../fixtures/limits.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
 import { Program } from '../fixtures/program.js'
-import { besideReleases, presentPackage, releasedPackage } from '../fixtures/release.js'
+import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 
-const present = await presentPackage(t)
+const present = await buildCurrentPackage(t)
 const run = await Program.of(t, join(import.meta.dirname, 'fixtures/part.ts'))
 t.jobs = 2
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const idOf = (node: Program): string => node.logged('id')[0]?.[0] ?? ''
 
@@ -105,7 +105,7 @@ void t.test(
 )
 
 void t.test('exchanges events with earlier releases, and delivers its last events on close()', async (t) => {
-  for (const { version, commit } of besideReleases) {
+  for (const { version, commit } of mixedClusterReleases) {
     const port = await freePorts(2)
     const old = await start(port, new Map(), await releasedPackage(commit))
     const own = await start(port + 1, new Map([[port, old]]))

@@ -9,18 +9,18 @@ import { Cluster } from '../../simulation/scenarios/cluster.js'
 import { dispatch } from '../../simulation/scenarios/dispatch.js'
 import type { Scenario } from '../../simulation/scenarios/scenario.js'
 import { hasPassed, formatReplayCommand } from '../../simulation/scenarios/shrink.js'
-import { fileMs } from '../fixtures/limits.js'
-import { besideReleases, presentPackage, releasedPackage } from '../fixtures/release.js'
+import { fileTimeoutMs } from '../fixtures/limits.js'
+import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../fixtures/release.js'
 import { defaultSettings } from './fixtures/settings.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const runs: readonly (readonly [Scenario, readonly number[]])[] = [
   [chaos, [5, 16, 1130]],
   [signed, [23]],
   [dispatch, [2, 3]],
 ]
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   for (const [scenario, seeds] of runs) {
     for (const seed of seeds) {
       t.test(`${scenario.name} with seed ${seed} passes in a mixed cluster with ${version}`, async (t) => {
@@ -34,8 +34,8 @@ for (const { version, commit } of besideReleases) {
 }
 
 t.test("the latest release's simulator passes in a mixed cluster with the current code", async (t) => {
-  const command = join(await releasedPackage(besideReleases.at(-1)!.commit), 'dist/lib/cli/main.js')
-  const args = ['simulate', 'chaos', '--seed', '5', '--json', '--beside', await presentPackage(t)]
+  const command = join(await releasedPackage(mixedClusterReleases.at(-1)!.commit), 'dist/lib/cli/main.js')
+  const args = ['simulate', 'chaos', '--seed', '5', '--json', '--beside', await buildCurrentPackage(t)]
   const { stdout } = await promisify(execFile)(process.execPath, [command, ...args])
   const { converged, violations } = JSON.parse(stdout)
   t.strictSame({ converged, violations }, { converged: true, violations: [] })

@@ -7,7 +7,7 @@ import { Simulation } from '../../simulation/index.js'
 import type { PeerView } from '../../lib/gossip/views.js'
 import { Telepathine } from '../../lib/index.js'
 import { long } from '../fixtures/long.js'
-import { transpiled } from '../fixtures/script.js'
+import { loaderFlags } from '../fixtures/script.js'
 
 t.test('the first run() starts real peers, which exchange keys and events', async (t) => {
   const sim = new Simulation({ peers: 5, seed: 1 })
@@ -197,7 +197,7 @@ t.test('rejects overlapping run() calls and invalid arguments', async (t) => {
 long('the same seed produces the same run, even in another process', async (t) => {
   const script = join(import.meta.dirname, 'fixtures', 'scripted-run.ts')
   const runElsewhere = async (seed: number): Promise<string> => {
-    const { stdout } = await promisify(execFile)(process.execPath, [...transpiled, script, String(seed)])
+    const { stdout } = await promisify(execFile)(process.execPath, [...loaderFlags, script, String(seed)])
     return stdout
   }
   const { scriptedRun } = await import('./fixtures/scripted-run.js')

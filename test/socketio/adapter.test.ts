@@ -4,8 +4,8 @@ import { Telepathine } from '../../lib/index.js'
 import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
 import { createAdapter, type SocketIOAdapterOptions } from '../../lib/socketio/index.js'
 import { until } from '../fixtures/until.js'
-import { stoppableTime } from '../fixtures/virtual-time.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { usePausableTime } from '../fixtures/virtual-time.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { cluster, heard, type Member } from './fixtures/cluster.js'
 
 const circular: Record<string, unknown> = {}
@@ -20,13 +20,13 @@ t.test('separates applications by the key, streamName and channelPrefix options 
   t.strictSame(await counts({ key: 'chat' }, { name: 'chat' }, { key: 'admin' }), [2, 2, 1])
   t.strictSame(await counts({ streamName: 'a' }, { channelPrefix: 'b' }), [1, 1])
   t.strictSame(await counts({}, { key: 'socket.io' }, { key: 'shop', name: '' }), [3, 3, 3])
-  const warnings = await warningsOf(() => counts({ key: {} as string }))
+  const warnings = await captureWarnings(() => counts({ key: {} as string }))
   t.match(warnings, [/option key must be a string/])
 })
 
 t.test('with two servers', async (t) => {
   // A request waits up to one second for servers that haven't been discovered yet.
-  stoppableTime(t)
+  usePausableTime(t)
   const members = await cluster(t, 2)
   const [a, b] = members as [Member, Member]
 
@@ -52,7 +52,7 @@ t.test('with two servers', async (t) => {
   await t.test("fetchSockets() omits fields that can't be serialized, and warns", async (t) => {
     b.socket.data = { name: 'b', since: new Date(5), model: circular }
     b.socket.handshake.auth = JSON.parse(`${'{"a":'.repeat(200)}1${'}'.repeat(200)}`) as object
-    const warnings = await warningsOf(async () => {
+    const warnings = await captureWarnings(async () => {
       const [found] = await a.server.in(b.socket.id).fetchSockets()
       t.strictSame([found!.data, found!.handshake.url], [{ name: 'b', since: new Date(5) }, b.socket.handshake.url])
     })
@@ -61,7 +61,7 @@ t.test('with two servers', async (t) => {
 
   await t.test("a request fails immediately if it or its response can't be serialized", async (t) => {
     b.server.on('ask', (answer: (value: unknown) => void) => answer(circular))
-    const warnings = await warningsOf(() => {
+    const warnings = await captureWarnings(() => {
       return t.rejects(a.server.serverSideEmitWithAck('ask'), { code: 'ERR_VALUE', message: /response.*circular/ })
     })
     t.match(warnings, [/response to another Socket.IO server was lost/])

@@ -4,7 +4,7 @@ import { writeHeader } from '../../lib/socketio/frame.js'
 import { AdapterHub, type LocalServer } from '../../lib/socketio/hub.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { Simulation, type SimulationOptions } from '../../simulation/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { long } from '../fixtures/long.js'
 
 /** A fake server that records the messages it receives. */
@@ -67,7 +67,7 @@ long('messages arrive once and in order despite dropped connections and stalls',
     for (const server of servers) {
       const others = servers.filter((other) => other !== server)
       t.strictSame(
-        server.hub.others(server).sort(),
+        server.hub.otherLiveServers(server).sort(),
         others.map(({ uid }) => uid),
       )
       for (const { uid } of others) t.strictSame(server.received.get(uid), upTo(rounds), `${uid} to ${server.uid}`)
@@ -84,7 +84,7 @@ t.test('reports a server as lost as soon as its peer is dead', async (t) => {
   sim.crash(1)
   await sim.run(100)
   t.strictSame([a!.gone, c!.gone], [['s1'], ['s1']])
-  t.strictSame(a!.hub.others(a!), ['s2'])
+  t.strictSame(a!.hub.otherLiveServers(a!), ['s2'])
   t.strictSame(b!.gone, [])
 })
 
@@ -103,7 +103,7 @@ t.test("a new server and a restarted peer don't receive messages sent before the
   t.strictSame(b!.received.get('s0'), upTo(5))
   t.strictSame(newcomer.received.get('s0'), upTo(11, 5))
   t.strictSame(restarted.received.get('s0'), [10])
-  t.strictSame(a!.hub.others(a!).sort(), ['again', 'new'])
+  t.strictSame(a!.hub.otherLiveServers(a!).sort(), ['again', 'new'])
 })
 
 t.test('servers rediscover each other after a long outage and resume delivering messages', async (t) => {
@@ -116,7 +116,7 @@ t.test('servers rediscover each other after a long outage and resume delivering 
   a!.publish(1)
   b!.publish(1)
   await sim.run(2_000)
-  t.strictSame([a!.hub.others(a!), b!.hub.others(b!)], [['s1'], ['s0']])
+  t.strictSame([a!.hub.otherLiveServers(a!), b!.hub.otherLiveServers(b!)], [['s1'], ['s0']])
   t.equal(b!.received.get('s0')?.at(-1), 3)
   t.strictSame(a!.received.get('s1'), [0])
 })
@@ -211,7 +211,7 @@ t.test('a closing server waits for a stalled peer, but not for a dead one', asyn
   close()
   await sim.run(8_000)
   t.strictSame(seen, [100, 101])
-  const warnings = await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)]))
+  const warnings = await captureWarnings(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)]))
   t.match(warnings, [/servers at 10.0.0.2:9000 may be missing the last packets/])
   t.equal(warnings.length, 1)
 })
@@ -228,9 +228,9 @@ t.test('a peer that emits and then stops delivers its messages, at any stage of 
       if (point === 'closed') script.hub.close(script)
       await peer.stop()
     }
-    t.strictSame(await warningsOf(() => Promise.all([run(), sim.run(2_000)])), [])
+    t.strictSame(await captureWarnings(() => Promise.all([run(), sim.run(2_000)])), [])
     t.strictSame([a!.received.get(point), b!.received.get(point)], [upTo(3), upTo(3)], point)
-    t.strictSame(a!.hub.others(a!), ['s1'])
+    t.strictSame(a!.hub.otherLiveServers(a!), ['s1'])
   }
 })
 
@@ -271,7 +271,7 @@ t.test('stop() waits for a stalled peer, and warns if it times out', async (t) =
   sim.pause(2, 1_500)
   patient!.publish(10)
   hasty!.publish(10)
-  const warnings = await warningsOf(() =>
+  const warnings = await captureWarnings(() =>
     Promise.all([
       sim.peers[0]!.stop().then(() => t.strictSame(receiver!.received.get('s0'), upTo(10))),
       sim.peers[1]!.stop({ timeoutMS: 200 }).catch(() => undefined),
@@ -287,7 +287,10 @@ t.test('a closed server is announced only once for all the messages it sends in 
   closed!.hub.close(closed!)
   closed!.publish(100)
   await sim.run(100)
-  t.strictSame([other!.received.get('s0'), other!.gone, other!.hub.others(other!)], [upTo(100), ['s0', 's0'], []])
+  t.strictSame(
+    [other!.received.get('s0'), other!.gone, other!.hub.otherLiveServers(other!)],
+    [upTo(100), ['s0', 's0'], []],
+  )
 })
 
 t.test("a frame that arrives after its sender's leave message causes no warning at shutdown", async (t) => {
@@ -296,7 +299,7 @@ t.test("a frame that arrives after its sender's leave message causes no warning 
   await Promise.all([sim.peers[1]!.stop(), sim.run(2_000)])
   stays!.hub.frame(writeHeader({ sender, receiver: 0, acknowledged: 0, first: 0 }), sim.peers[1]!.name)
   stays!.publish()
-  t.strictSame(await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)])), [])
+  t.strictSame(await captureWarnings(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)])), [])
   t.equal(leaves!.received.size, 0)
 })
 
@@ -305,7 +308,7 @@ t.test('stopping during startup warns about buffered packets', async (t) => {
   for (const count of [0, 1]) {
     const peer = sim.add()
     new Listener(peer, 'early').publish(count)
-    const warnings = await warningsOf(() => Promise.all([peer.stop(), sim.run(1_000)]))
+    const warnings = await captureWarnings(() => Promise.all([peer.stop(), sim.run(1_000)]))
     t.equal(warnings.filter((text) => text.includes('Socket.IO packets')).length, count)
   }
 })

@@ -7,10 +7,10 @@ import type * as library from '../../lib/index.js'
 import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
 import type * as socketio from '../../lib/socketio/index.js'
 import * as work from '../../lib/work/index.js'
-import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { cluster, connect, heard, know, type Member } from './fixtures/cluster.js'
 
 t.test("a paused server misses no packets, and requests don't wait for a killed one", async (t) => {
@@ -43,7 +43,7 @@ t.test("a paused server misses no packets, and requests don't wait for a killed 
   t.equal((await server.fetchSockets()).length, 2)
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(
     `a peer from release ${version} works alongside Socket.IO servers and gets none of their frames`,
     async (t) => {
@@ -105,7 +105,7 @@ t.test("current and 1.1.0 servers respond to each other's requests", async (t) =
   for (const each of [client, own.client]) each.on('echo', (value, answer) => answer(value))
   for (const server of [own.server, old]) server.on('name', (answer) => answer(server === old ? 'old' : 'own'))
   own.socket.data = { self: own.socket }
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     for (const server of [own.server, old]) {
       t.equal((await server.fetchSockets()).length, 2)
       t.strictSame(await server.timeout(5_000).emitWithAck('echo', 1), [1, 1])

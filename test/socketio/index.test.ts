@@ -4,7 +4,7 @@ import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { createAdapter } from '../../lib/socketio/index.js'
 import { until } from '../fixtures/until.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { cluster, connect, heard, know, type Member, member, serve } from './fixtures/cluster.js'
 
 t.test('a broadcast with binary data reaches clients on all servers', async (t) => {
@@ -369,14 +369,14 @@ t.test('a server that stops right after a burst still delivers all of it', async
   const burst = ({ server }: Member): void => {
     for (let i = 0; i < 1_000; i++) server.to(receiver.socket.id).emit('news', 'x'.repeat(1_000))
   }
-  const afterClose = await warningsOf(async () => {
+  const afterClose = await captureWarnings(async () => {
     burst(closing)
     await closing.server.close()
     await closing.peer.stop()
   })
   await until(() => calls!.length === 1_000)
   t.strictSame(afterClose, [])
-  const withoutClose = await warningsOf(() => {
+  const withoutClose = await captureWarnings(() => {
     burst(stopping)
     return stopping.peer.stop()
   })

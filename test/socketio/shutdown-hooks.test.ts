@@ -2,7 +2,7 @@ import { Server } from 'socket.io'
 import t from 'tap'
 import { createAdapter } from '../../lib/socketio/index.js'
 import { Simulation } from '../../simulation/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { cluster } from './fixtures/cluster.js'
 
 const aboutPackets = (warnings: string[]): string[] => warnings.filter((text) => text.includes('Socket.IO'))
@@ -21,7 +21,7 @@ for (const options of [{}, { grace: 1_000 }]) {
     const { sim, peer, io, others } = await setUp(2, {}, { logger })
     let [emitted, received, isStopped] = [0, 0, false]
     others[0].on('price', () => received++)
-    const warnings = await warningsOf(async () => {
+    const warnings = await captureWarnings(async () => {
       void peer.stop(options).then(() => (isStopped = true))
       // oxlint-disable-next-line no-unmodified-loop-condition
       for (; !isStopped; await sim.run(1)) io.serverSideEmit('price', ++emitted)
@@ -43,7 +43,7 @@ const harmless: Record<string, [peers: number, act: (setup: Awaited<ReturnType<t
 for (const [name, [peers, act]] of Object.entries(harmless)) {
   t.test(`a shutdown doesn't warn if ${name}`, async (t) => {
     const setup = await setUp(peers)
-    const warnings = await warningsOf(() => Promise.all([setup.peer.stop(), act(setup), setup.sim.run(5_000)]))
+    const warnings = await captureWarnings(() => Promise.all([setup.peer.stop(), act(setup), setup.sim.run(5_000)]))
     t.strictSame(aboutPackets(warnings), [])
   })
 }
@@ -51,7 +51,7 @@ for (const [name, [peers, act]] of Object.entries(harmless)) {
 t.test("a shutdown doesn't warn about a packet for one of the server's own clients", async (t) => {
   const [{ peer, server, socket, client }] = await cluster(t, 2)
   const received = new Promise((resolve) => client.once('bye', resolve))
-  const warnings = await warningsOf(() => Promise.all([peer.stop(), server.to(socket.id).emit('bye'), received]))
+  const warnings = await captureWarnings(() => Promise.all([peer.stop(), server.to(socket.id).emit('bye'), received]))
   t.strictSame(aboutPackets(warnings), [])
 })
 
@@ -64,7 +64,7 @@ for (const emits of [false, true]) {
     // The new namespace greets its counterpart, which never acknowledges the greeting.
     const chat = io.of('/chat')
     if (emits) chat.emit('price')
-    const warnings = await warningsOf(() => Promise.all([peer.stop(), sim.run(20_000)]))
+    const warnings = await captureWarnings(() => Promise.all([peer.stop(), sim.run(20_000)]))
     t.equal(aboutPackets(warnings).length, Number(emits))
   })
 }

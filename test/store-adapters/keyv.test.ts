@@ -2,7 +2,7 @@ import { Keyv } from 'keyv'
 import t from 'tap'
 import { keyvStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 import { times } from '../queue/fixtures/store-contract.js'
 
 t.test('namespaces share a store, and each lists and clears only its own keys', async (t) => {
@@ -34,7 +34,7 @@ t.test('an oversized set() deletes the old value, but not one that is set afterw
   const adapter = keyvStore(queue.store('s'))
   const refused = () => t.rejects(adapter.set('k', 'ü'.repeat(600_000)), { code: 'ERR_TOO_LARGE' })
   await adapter.set('k', 'old')
-  t.match(await warningsOf(refused), [/"s" is larger than 1 MiB/])
+  t.match(await captureWarnings(refused), [/"s" is larger than 1 MiB/])
   t.equal(await adapter.get('k'), undefined)
   await Promise.all([refused(), adapter.set('k', 'next')])
   t.equal(await adapter.get('k'), 'next')

@@ -2,7 +2,7 @@ import { MemoryStore } from 'express-rate-limit'
 import t from 'tap'
 import { rateLimitStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
-import { warningsOf } from '../fixtures/warnings.js'
+import { captureWarnings } from '../fixtures/warnings.js'
 
 t.test("behaves like express-rate-limit's MemoryStore, for any key and a 30-day window", async (t) => {
   await using queue = await openQueue('memory:')
@@ -37,7 +37,7 @@ t.test('during an outage, decrement() warns whereas increment() rejects', async 
   await using queue = await openQueue('memory:')
   const store = rateLimitStore(queue.store('s'))
   queue.setFaults({ isAway: true })
-  t.match(await warningsOf(() => store.decrement('anna')), [/"s" could not refund a request/])
+  t.match(await captureWarnings(() => store.decrement('anna')), [/"s" could not refund a request/])
   await t.rejects(store.increment('anna'), { code: 'ERR_QUEUE' })
   queue.setFaults({})
 })

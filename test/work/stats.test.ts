@@ -9,7 +9,7 @@ const slots = { running: 2, waiting: 1 }
 t.test('rates and durations cover the time since the previous take()', async (t) => {
   const window = new StatsWindow()
   t.ok(window.isEmpty)
-  for (let ms = 1; ms <= 100; ms++) window.finished(ms, ms > 90)
+  for (let ms = 1; ms <= 100; ms++) window.recordFinished(ms, ms > 90)
   window.refused()
   t.notOk(window.isEmpty)
   const { p50 = 0, p99 = 0, ...rest } = window.take(2_000, slots)
@@ -22,7 +22,7 @@ t.test('rates and durations cover the time since the previous take()', async (t)
 
 t.test('counts durations outside the histogram range', async (t) => {
   const window = new StatsWindow()
-  for (const ms of [0, 0.001, 1e12]) window.finished(ms, false)
+  for (const ms of [0, 0.001, 1e12]) window.recordFinished(ms, false)
   t.match(window.take(1_000, slots), { calls: 3, p50: 0.05, p99: Number })
 })
 

@@ -1,5 +1,5 @@
 import t, { type Test } from 'tap'
-import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 
 /**
  * Runs `steps` in a child process and returns its first line of output. Each case needs its own process because fake
@@ -9,8 +9,8 @@ async function firstLineOf(t: Test, steps: string) {
   const code = `
     import { mock } from 'node:test'
     import { setImmediate as turn } from 'node:timers/promises'
-    import { Telepathine } from '${sourceOf('telepathine')}'
-    import { Dispatcher } from '${sourceOf('telepathine/work')}'
+    import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { Dispatcher } from '${entryPointUrl('telepathine/work')}'
 
     const first = await new Telepathine(0).start().ready()
     const second = await new Telepathine(0, [first.name]).start().joined()

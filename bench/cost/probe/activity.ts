@@ -4,7 +4,10 @@ import net from 'node:net'
 /**
  * `connections` includes failed attempts. `bytes` is the number of bytes received, excluding IP, TCP and UDP headers.
  */
-export type Totals = Record<'connections' | 'bytes' | 'reads' | 'datagrams' | 'timers' | 'cancellations', number>
+export type ActivityTotals = Record<
+  'connections' | 'bytes' | 'reads' | 'datagrams' | 'timers' | 'cancellations',
+  number
+>
 
 type Method = (this: unknown, ...values: unknown[]) => unknown
 
@@ -28,19 +31,19 @@ export class ActivityCounter {
     for (const name of ['_write', '_writev', '_final', '_destroy']) observe(net.Socket.prototype, name, onOutput)
   }
 
-  add(quantity: keyof Totals, amount = 1): void {
+  add(quantity: keyof ActivityTotals, amount = 1): void {
     this.#totals[quantity] += amount
     this.idleIterations = 0
   }
 
-  async measure(run: () => Promise<unknown>): Promise<Totals> {
+  async measure(run: () => Promise<unknown>): Promise<ActivityTotals> {
     this.#totals = emptyTotals()
     await run()
     return { ...this.#totals }
   }
 }
 
-function emptyTotals(): Totals {
+function emptyTotals(): ActivityTotals {
   return { connections: 0, bytes: 0, reads: 0, datagrams: 0, timers: 0, cancellations: 0 }
 }
 

@@ -6,7 +6,7 @@ import pg from 'pg'
 const idleIterations = 20
 
 /** With these settings, the server sends a notice for each query that it runs within a function. */
-const explainAll = `load 'auto_explain'; set auto_explain.log_min_duration = 0;
+const enableAutoExplainSql = `load 'auto_explain'; set auto_explain.log_min_duration = 0;
   set auto_explain.log_nested_statements = on; set auto_explain.log_level = info`
 
 /**
@@ -31,7 +31,7 @@ export class CountedDatabase {
    */
   pool(): pg.Pool {
     const onConnect = async (client: pg.ClientBase): Promise<void> => {
-      await client.query(explainAll)
+      await client.query(enableAutoExplainSql)
       client.on('notice', () => this.#totals.statements++)
       ;(client as pg.Client).connection.on('readyForQuery', () => this.#totals.trips++)
     }
@@ -55,7 +55,7 @@ export class CountedDatabase {
    * Returns the median counts of several runs. The median ignores the occasional run that renews a lease, since leases
    * expire on the server's real clock.
    */
-  async medians(runs: number, run: () => Promise<unknown>): Promise<DatabaseTotals> {
+  async measureMedians(runs: number, run: () => Promise<unknown>): Promise<DatabaseTotals> {
     const all: DatabaseTotals[] = []
     await this.waitUntilIdle()
     while (all.length < runs) {

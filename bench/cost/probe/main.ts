@@ -9,7 +9,7 @@ import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import { resolveEntryPoint } from '../../lib/release.js'
-import { takeReading } from '../cachegrind.js'
+import { saveInstructionCounts } from '../cachegrind.js'
 import type { Counts, Round, Workload } from '../workload.js'
 import { workloads } from '../workloads.js'
 import { ActivityCounter } from './activity.js'
@@ -19,7 +19,7 @@ import { LoopClock } from './loop-clock.js'
 const warmUpRounds = 3
 const countedRounds = 3
 
-const [name = '', dir = '', firstPort = '', readings = '', url = ''] = process.argv.slice(2)
+const [name = '', dir = '', firstPort = '', cachegrindFile = '', url = ''] = process.argv.slice(2)
 const workload = workloads[name] as Workload
 const activity = new ActivityCounter()
 const time = new LoopClock(activity)
@@ -48,8 +48,8 @@ function removeRandomness(): void {
 async function runRounds(round: Round): Promise<Counts> {
   for (let i = 0; i < warmUpRounds; i++) await round()
   let operations = 0
-  takeReading(readings, 'first')
+  saveInstructionCounts(cachegrindFile, 'first')
   for (let i = 0; i < countedRounds; i++) operations += await round()
-  takeReading(readings, 'last')
+  saveInstructionCounts(cachegrindFile, 'last')
   return { operations }
 }

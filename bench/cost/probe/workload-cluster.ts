@@ -45,14 +45,14 @@ export class WorkloadCluster {
   }
 
   /** Starts `count` peers concurrently, waits until all peers know each other, and then advances time by `settleMs`. */
-  async grow(count: number, settleMs: number): Promise<Root.Telepathine[]> {
+  async addPeers(count: number, settleMs: number): Promise<Root.Telepathine[]> {
     const added = await Promise.all(Array.from({ length: count }, () => this.start().joined()))
     await this.time.until(() => this.#peers.every((peer) => peer.livePeers().length === this.#peers.length - 1))
     await this.time.advance(settleMs)
     return added
   }
 
-  async pair(): Promise<[Root.Telepathine, Root.Telepathine]> {
-    return (await this.grow(2, 3_000)) as [Root.Telepathine, Root.Telepathine]
+  async startPair(): Promise<[Root.Telepathine, Root.Telepathine]> {
+    return (await this.addPeers(2, 3_000)) as [Root.Telepathine, Root.Telepathine]
   }
 }

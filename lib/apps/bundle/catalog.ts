@@ -32,7 +32,7 @@ const manifestTimeoutMs = 3_000
  * exhaust the range of version numbers.
  */
 const maxUnsignedVersionGap = 1_000
-const maxSpareVersions = 10_000
+const maxTrackedSpareHashes = 10_000
 
 /** An app's code, ready to be started. */
 export interface AppCode {
@@ -122,10 +122,10 @@ export class VersionCatalog {
    * @throws Rejects with `ERR_DENIED`, {@link VersionMissingError}, any error from `findApp`, or the signal's reason.
    */
   async resolveRequested(app: string, { hash }: Want, isProven: boolean, signal: AbortSignal): Promise<AppCode> {
-    if (hash === undefined) return this.#resolveLocal(app)
+    if (hash === undefined) return this.#resolveLocalCode(app)
     const hasRun = isProven || this.ran(app).some((name) => name.hash === hash)
     const lowest = hasRun ? (this.#deps.commands.all.get(app)?.ran[0]?.version ?? 0) : undefined
-    return this.#resolveStored(app, await this.#download(app, hash, lowest, signal))
+    return this.#resolveStoredCode(app, await this.#downloadVersion(app, hash, lowest, signal))
   }
 
   /**
@@ -134,8 +134,8 @@ export class VersionCatalog {
    */
   async resolveEarlier(app: string, { hash, version }: VersionRef, signal: AbortSignal): Promise<AppCode> {
     return hash === undefined
-      ? this.#resolveLocal(app)
-      : this.#resolveStored(app, await this.#download(app, hash, version, signal))
+      ? this.#resolveLocalCode(app)
+      : this.#resolveStoredCode(app, await this.#downloadVersion(app, hash, version, signal))
   }
 
   /**
@@ -146,9 +146,9 @@ export class VersionCatalog {
     const names = [{ hash: want.hash, version: undefined }, ...this.ran(app).slice(0, 1)]
     for (const { hash, version } of names) {
       if (hash === undefined || this.#spareHashes.has(hash) || this.has(hash)) continue
-      if (this.#spareHashes.size >= maxSpareVersions) this.#spareHashes.clear()
+      if (this.#spareHashes.size >= maxTrackedSpareHashes) this.#spareHashes.clear()
       this.#spareHashes.add(hash)
-      this.#download(app, hash, version, signal).then(onStored, (error: unknown) => {
+      this.#downloadVersion(app, hash, version, signal).then(onStored, (error: unknown) => {
         log('cannot prefetch a spare copy of %s: %s', app, error)
         if (error instanceof VersionMissingError) this.#spareHashes.delete(hash)
       })
@@ -170,7 +170,7 @@ export class VersionCatalog {
   async summarizeVersions(folder: string): Promise<VersionSummary> {
     const manifests = await this.#fetchManifests(folder)
     const signed = manifests[0]?.manifest.version ?? 0
-    const commands = this.#commandsFor(folder)
+    const commands = this.#desiredStatesForDir(folder)
     const claimed = commands
       .map(([, { version = 0 }]) => version)
       .filter((each) => each <= signed + maxUnsignedVersionGap)
@@ -186,7 +186,7 @@ export class VersionCatalog {
   async #fetchManifests(folder: string): Promise<StoredVersion[]> {
     const { clock, store, distribution } = this.#deps
     const stored = this.#remoteValues(storedKeyPrefix + folder).flatMap(parseVersions)
-    const names = [...this.#commandsFor(folder).map(([, want]) => want), ...stored]
+    const names = [...this.#desiredStatesForDir(folder).map(([, want]) => want), ...stored]
     const hashes = new Set(names.flatMap(({ hash }) => (hash === undefined || this.has(hash) ? [] : [hash])))
     const timeout = new AbortController()
     const cancel = clock.after(manifestTimeoutMs, () => timeout.abort())
@@ -202,18 +202,23 @@ export class VersionCatalog {
     return (all as StoredVersion[]).sort((a, b) => b.manifest.version - a.manifest.version)
   }
 
-  async #resolveLocal(app: string): Promise<AppCode> {
+  async #resolveLocalCode(app: string): Promise<AppCode> {
     const spec = await findApp(app, join(this.#deps.folder, appDirName(app)))
     return { spec, archive: undefined, identity: `${spec.file} ${await fingerprint(spec.folder)}` }
   }
 
-  async #resolveStored(app: string, { manifest, hash }: StoredVersion): Promise<AppCode> {
+  async #resolveStoredCode(app: string, { manifest, hash }: StoredVersion): Promise<AppCode> {
     const spec = await findApp(app, await this.#deps.store.ensureUnpacked(manifest), manifest.version)
     return { spec, archive: manifest.sha256, identity: hash }
   }
 
   /** @param lowest the lowest acceptable version, which defaults to the highest stored version */
-  async #download(app: string, hash: string, lowest: number | undefined, signal: AbortSignal): Promise<StoredVersion> {
+  async #downloadVersion(
+    app: string,
+    hash: string,
+    lowest: number | undefined,
+    signal: AbortSignal,
+  ): Promise<StoredVersion> {
     const { store, distribution } = this.#deps
     const folder = appDirName(app)
     const stored = await distribution.get(hash, this.#createSourceFinder(folder, hash), signal, lowest)
@@ -247,14 +252,14 @@ export class VersionCatalog {
 
   #peersWithVersion(folder: string, hash: string): string[] {
     const { peer } = this.#deps
-    const apps = this.#commandsFor(folder).map(([app]) => app)
+    const apps = this.#desiredStatesForDir(folder).map(([app]) => app)
     return peer.livePeers().filter((other) => {
       if (parseVersions(peer.getRemote(other, storedKeyPrefix + folder)).some((name) => name.hash === hash)) return true
       return apps.some((app) => parseStatus(peer.getRemote(other, statusKeyPrefix + app))?.holds === hash)
     })
   }
 
-  #commandsFor(folder: string): (readonly [string, Want])[] {
+  #desiredStatesForDir(folder: string): (readonly [string, Want])[] {
     return [...this.#deps.commands.all]
       .filter(([app]) => appDirName(app) === folder)
       .map(([app, { want }]) => [app, want])

@@ -59,7 +59,7 @@ export class AppDistributor {
   /** Keyed by archive hash. Bounded by the number of signed versions. */
   readonly #uploadRounds = new Map<string, UploadRound>()
   readonly #cooldownMs: number
-  #withdraw: Withdraw | undefined
+  #withdrawService: Withdraw | undefined
   #sentBytes = 0
 
   constructor(work: Dispatcher, store: VersionStore, clock: Clock, cooldownMs = minCooldownMs) {
@@ -72,16 +72,16 @@ export class AppDistributor {
   /** Starts serving downloads to other app hosts. */
   open(): void {
     const limits = { concurrency: 64, queue: 256 }
-    this.#withdraw ??= this.#work.serve(
+    this.#withdrawService ??= this.#work.serve(
       distributionService,
-      (request: DownloadRequest) => this.#respond(request),
+      (request: DownloadRequest) => this.#handleRequest(request),
       limits,
     )
   }
 
   /** Stops serving downloads to other app hosts. */
   async close(): Promise<void> {
-    await this.#withdraw?.({ grace: 0 })
+    await this.#withdrawService?.({ grace: 0 })
   }
 
   /** Returns the names of all peers that host apps, including this one. */
@@ -234,18 +234,18 @@ export class AppDistributor {
     return this.#sentBytes
   }
 
-  #respond(request: DownloadRequest): unknown {
+  #handleRequest(request: DownloadRequest): unknown {
     if (request.what === 'manifest') {
       const stored = this.#store.find(request.hash)
       if (stored) return stored.signed
     } else if (request.what === 'archive') {
       const stored = this.#store.all.find(({ manifest }) => manifest.sha256 === request.sha256)
-      if (stored && Number.isSafeInteger(request.from)) return this.#send(stored.manifest, request.from)
+      if (stored && Number.isSafeInteger(request.from)) return this.#streamArchive(stored.manifest, request.from)
     }
     throw new SourceBusyError('this peer does not have the archive')
   }
 
-  async *#send({ sha256, bytes }: Manifest, from: number): AsyncGenerator<Uint8Array> {
+  async *#streamArchive({ sha256, bytes }: Manifest, from: number): AsyncGenerator<Uint8Array> {
     const round = this.#uploadRounds.get(sha256) ?? { active: 0, sent: 0, cooldownUntil: 0 }
     this.#uploadRounds.set(sha256, round)
     const startedAt = this.#clock.now()

@@ -17,7 +17,7 @@ export type KeyScanner = (data: Buffer) => boolean
  * The scan samples one 4-byte word every `stride` bytes. The shortest search pattern is 16 bytes long, so any match
  * contains a sampled word.
  */
-const stride = 12
+const scanStrideBytes = 12
 /**
  * A gzipped file is scanned up to `maxInflatedBytes` of decompressed data, and through at most `maxGzipDepth` levels of
  * compression.
@@ -33,13 +33,13 @@ const maxGzipDepth = 2
 export function createKeyScanner(privateKey: string): KeyScanner {
   const words = new Map<number, [needle: Buffer, offset: number][]>()
   for (const needle of searchPatternsFor(privateKey)) {
-    for (let offset = 0; offset < stride; offset++) {
+    for (let offset = 0; offset < scanStrideBytes; offset++) {
       const word = needle.readInt32LE(offset) >> 2
       words.set(word, [...(words.get(word) ?? []), [needle, offset]])
     }
   }
   const search = (data: Buffer, layer: number): boolean => {
-    for (let at = 0; at + 4 <= data.length; at += stride) {
+    for (let at = 0; at + 4 <= data.length; at += scanStrideBytes) {
       for (const [needle, offset] of words.get(data.readInt32LE(at) >> 2) ?? noMatches) {
         if (at >= offset && needle.equals(data.subarray(at - offset, at - offset + needle.length))) return true
       }

@@ -98,7 +98,7 @@ async function readConfig(dir: string): Promise<AppConfig> {
 
 /** Validates an app's settings and applies the defaults. */
 function checkConfig(given: object): AppConfig {
-  const { concurrency, queue, memoryMB, idleMS, serialization } = configKeys.read({ ...given })
+  const { concurrency, queue, memoryMB, idleMS, serialization } = appConfigReader.read({ ...given })
   return {
     concurrency: checkInteger('package.json: telepathine.concurrency', concurrency ?? 32, 1, 10_000),
     queue: checkInteger('package.json: telepathine.queue', queue ?? 1_024, 0, 100_000),
@@ -109,7 +109,7 @@ function checkConfig(given: object): AppConfig {
 }
 
 const serializations = ['json', 'advanced'] as const
-const configKeys = new OptionReader<Partial<AppConfig>>(
+const appConfigReader = new OptionReader<Partial<AppConfig>>(
   ['concurrency', 'queue', 'memoryMB', 'idleMS', 'serialization'],
   { source: 'package.json', path: 'telepathine' },
 )

@@ -44,7 +44,7 @@ export class StoreClaims {
   readonly #claims = new Map<string, Promise<void>>()
   /** Undefined while the host has no directory to renew. */
   #cancelRenewals: (() => void) | undefined
-  #lastChange: Promise<void> = Promise.resolve()
+  #changeQueue: Promise<void> = Promise.resolve()
   #tempPathCount = 0
   #isClosed = false
 
@@ -60,7 +60,7 @@ export class StoreClaims {
       await this.#cleanUpIfClosed()
     }
     this.#tempPathCount++
-    await this.#renew([])
+    await this.#renewClaims([])
     return { path, [Symbol.asyncDispose]: dispose }
   }
 
@@ -70,14 +70,14 @@ export class StoreClaims {
    */
   claim(sha256: string): Promise<void> {
     if (this.#isClosed) return Promise.resolve()
-    const claimed = this.#claims.get(sha256) ?? this.#renew([sha256])
+    const claimed = this.#claims.get(sha256) ?? this.#renewClaims([sha256])
     this.#claims.set(sha256, claimed)
     return claimed
   }
 
   release(sha256: string): Promise<void> {
     this.#claims.delete(sha256)
-    return this.#enqueue(() => remove(this.#claimPath(sha256)))
+    return this.#enqueueChange(() => remove(this.#claimPath(sha256)))
   }
 
   /** Deletes the files that dead hosts left behind. Resolves to the hashes of the archives that other hosts claim. */
@@ -135,12 +135,16 @@ export class StoreClaims {
    * Updates the mtime of the host's directory, and writes any of `claims` that are missing. They can be missing if a
    * user emptied the store, or if another host swept it while this one was suspended.
    */
-  #renew(claims: readonly string[]): Promise<void> {
+  #renewClaims(claims: readonly string[]): Promise<void> {
     const dir = this.#hostDir(this.#id)
     if (ownHostDirs.size === 0) process.on('exit', removeOwnHostDirs)
     ownHostDirs.add(dir)
-    this.#cancelRenewals ??= every(systemClock, renewalIntervalMs, () => void this.#renew([...this.#claims.keys()]))
-    return this.#enqueue(async () => {
+    this.#cancelRenewals ??= every(
+      systemClock,
+      renewalIntervalMs,
+      () => void this.#renewClaims([...this.#claims.keys()]),
+    )
+    return this.#enqueueChange(async () => {
       await mkdir(dir, { recursive: true, mode: 0o700 })
       await utimes(dir, new Date(), new Date()).catch((error: unknown) => log('cannot renew the claim: %s', error))
       for (const sha256 of claims) await this.#writeClaim(sha256)
@@ -161,7 +165,7 @@ export class StoreClaims {
     this.#cancelRenewals?.()
     this.#cancelRenewals = undefined
     const dir = this.#hostDir(this.#id)
-    await this.#enqueue(() => remove(dir))
+    await this.#enqueueChange(() => remove(dir))
     if (ownHostDirs.delete(dir) && ownHostDirs.size === 0) process.off('exit', removeOwnHostDirs)
   }
 
@@ -169,8 +173,8 @@ export class StoreClaims {
    * Runs changes one at a time, so that a renewal can't undo a removal. Never rejects, because the next write to the
    * store will surface any failure.
    */
-  #enqueue(change: () => Promise<void>): Promise<void> {
-    return (this.#lastChange = this.#lastChange.then(change).catch((error: unknown) => log('%s', error)))
+  #enqueueChange(change: () => Promise<void>): Promise<void> {
+    return (this.#changeQueue = this.#changeQueue.then(change).catch((error: unknown) => log('%s', error)))
   }
 }
 

@@ -97,7 +97,7 @@ class TarExtractor extends Writable {
     else this.#currentEntry = entry
     if (this.#failure) return
     this.#pendingWrites = this.#pendingWrites
-      .then(() => this.#write(entry))
+      .then(() => this.#writeEntry(entry))
       .catch((error: NodeJS.ErrnoException) => {
         const isTaken = error.code === 'EEXIST'
         this.#failure ??= isTaken ? new Error(`${name} exists twice on this file system`) : error
@@ -114,7 +114,7 @@ class TarExtractor extends Writable {
     return undefined
   }
 
-  async #write(entry: ReadEntry): Promise<void> {
+  async #writeEntry(entry: ReadEntry): Promise<void> {
     const path = join(this.#dir, entry.path)
     if (entry.type === 'Directory') return void (await mkdir(path, { recursive: true, mode: 0o755 }))
     await mkdir(dirname(path), { recursive: true, mode: 0o755 })

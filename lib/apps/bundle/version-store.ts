@@ -53,12 +53,12 @@ export class VersionStore {
   /** The versions of each app, highest first. Bounded by the number of signed versions. */
   readonly #versions = new Map<string, StoredVersion[]>()
   /** Unpack operations in progress, keyed by archive hash, so that concurrent callers share one. */
-  readonly #unpacking = new Map<string, Promise<string>>()
+  readonly #pendingUnpacks = new Map<string, Promise<string>>()
   /** Hashes of archives whose versions have been removed, but that may still be running. */
   readonly #obsoleteArchives = new Set<string>()
   readonly #owner: VersionStoreOwner
   readonly #claims: StoreClaims
-  #opened: Promise<void> | undefined
+  #openPromise: Promise<void> | undefined
   #lastSave: Promise<void> = Promise.resolve()
 
   constructor(
@@ -79,7 +79,7 @@ export class VersionStore {
    * @throws Rejects with `ERR_OPTION` if a later release wrote the store, which is then left unchanged.
    */
   open(): Promise<void> {
-    return (this.#opened ??= this.#open())
+    return (this.#openPromise ??= this.#open())
   }
 
   /** Releases this host's claims, so that other hosts can remove the versions that only this host needed. */
@@ -155,10 +155,10 @@ export class VersionStore {
   /** Resolves to a version's directory, unpacking the archive first if necessary. */
   ensureUnpacked({ sha256, ...rest }: Manifest): Promise<string> {
     const dir = this.#unpackedPath(sha256)
-    let unpacking = this.#unpacking.get(sha256)
+    let unpacking = this.#pendingUnpacks.get(sha256)
     if (!unpacking) {
-      unpacking = this.#unpack({ sha256, ...rest }, dir).finally(() => this.#unpacking.delete(sha256))
-      this.#unpacking.set(sha256, unpacking)
+      unpacking = this.#unpack({ sha256, ...rest }, dir).finally(() => this.#pendingUnpacks.delete(sha256))
+      this.#pendingUnpacks.set(sha256, unpacking)
     }
     return unpacking
   }
@@ -171,7 +171,7 @@ export class VersionStore {
     await mkdir(dir, { recursive: true, mode: 0o700 })
     const text = JSON.stringify({ ...currentFormat('manifest'), ...added.signed })
     await writeFileAtomically(join(dir, `${version}.json`), text, { isShared: true })
-    this.#add(added)
+    this.#addVersion(added)
     const older = this.versions(app).slice(retainedVersionCount)
     const removed = older.filter((each) => each !== added && !this.#owner.needs(each.hash))
     this.#versions.set(
@@ -204,7 +204,7 @@ export class VersionStore {
   async #removeObsoleteArchives(): Promise<void> {
     for (const sha256 of this.#obsoleteArchives) {
       if (this.#isReferenced(sha256)) this.#obsoleteArchives.delete(sha256)
-      else if (!this.#owner.runs(sha256) && !this.#unpacking.has(sha256)) {
+      else if (!this.#owner.runs(sha256) && !this.#pendingUnpacks.has(sha256)) {
         this.#obsoleteArchives.delete(sha256)
         await this.#claims.release(sha256)
         if ((await this.#claims.sweep()).has(sha256)) continue
@@ -257,7 +257,7 @@ export class VersionStore {
     for (const app of await readdir(manifests, { withFileTypes: true })) {
       if (!app.isDirectory() || app.name === claimsDirName) continue
       for (const name of await readdir(join(manifests, app.name))) {
-        if (name.endsWith('.json')) referenced.add(await this.#load(join(manifests, app.name, name)))
+        if (name.endsWith('.json')) referenced.add(await this.#loadManifest(join(manifests, app.name, name)))
       }
     }
     if (!isEarlierHostStoring) await this.#removeUnreferenced({ archives, trees }, referenced)
@@ -281,7 +281,7 @@ export class VersionStore {
    *
    * @throws TelepathineError `ERR_OPTION` if a later release wrote the manifest
    */
-  async #load(path: string): Promise<string> {
+  async #loadManifest(path: string): Promise<string> {
     let sha256 = ''
     const signed = await readJsonFile(path)
     checkFormat('manifest', path, signed)
@@ -289,14 +289,14 @@ export class VersionStore {
       sha256 = String((JSON.parse((signed as SignedManifest).text) as { sha256?: unknown }).sha256)
       const manifest = this.#verifier.check(signed, 0)
       await this.#claims.claim(manifest.sha256)
-      if (await this.has(manifest.sha256)) this.#add(toStoredVersion(manifest, signed as SignedManifest))
+      if (await this.has(manifest.sha256)) this.#addVersion(toStoredVersion(manifest, signed as SignedManifest))
     } catch (error) {
       log('ignoring %s: %s', path, error)
     }
     return sha256
   }
 
-  #add(version: StoredVersion): void {
+  #addVersion(version: StoredVersion): void {
     const { app } = version.manifest
     const all = [version, ...this.versions(app)].sort((a, b) => b.manifest.version - a.manifest.version)
     this.#versions.set(app, all)

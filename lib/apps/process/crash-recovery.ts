@@ -38,7 +38,7 @@ export interface CrashRecoveryOwner {
 export class CrashRecovery {
   readonly #owner: CrashRecoveryOwner
   /** Keyed by job token. */
-  readonly #histories = new Map<string, CrashHistory>()
+  readonly #crashHistories = new Map<string, CrashHistory>()
   /** Resolves when the last job queued to run in isolation has finished. */
   #isolationQueue: Promise<unknown> = Promise.resolve()
   #waitingCount = 0
@@ -64,7 +64,7 @@ export class CrashRecovery {
           ? await this.#runIsolated(token, input, options)
           : await this.#owner.sharedRunner().run(input, options)
         if (value !== noLongerSuspected) {
-          this.#histories.delete(token)
+          this.#crashHistories.delete(token)
           return value
         }
       } catch (error) {
@@ -79,7 +79,7 @@ export class CrashRecovery {
   }
 
   #needsIsolation(token: string): boolean {
-    const history = this.#histories.get(token)
+    const history = this.#crashHistories.get(token)
     // With a concurrency of 1, every job is already isolated.
     if (this.#owner.sharedRunner().spec.config.concurrency === 1) return false
     return history !== undefined && (history.isCause || history.crashes > 1 || !history.crash.isCauseKnown)
@@ -88,7 +88,7 @@ export class CrashRecovery {
   async #runIsolated(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
     // Jobs known to have caused a crash may use up to half of the slots. Suspects are few, so they need no limit.
     const limit = Math.floor(this.#owner.sharedRunner().spec.config.concurrency / 2)
-    if (this.#histories.get(token)?.isCause === true && this.#waitingCount >= limit) throw busyError()
+    if (this.#crashHistories.get(token)?.isCause === true && this.#waitingCount >= limit) throw busyError()
     this.#waitingCount++
     const result = this.#isolationQueue.then(async () => {
       // Another job may have been identified as the cause in the meantime.
@@ -136,19 +136,19 @@ export class CrashRecovery {
   }
 
   #recordCrash(token: string, crash: Crash, { isCause }: { isCause: boolean }): void {
-    const before = this.#histories.get(token)
+    const before = this.#crashHistories.get(token)
     if (isCause) {
       // This job caused the crash, so the other suspects no longer need to be isolated.
       crash.isCauseKnown = true
       if (before !== undefined) before.crash.isCauseKnown = true
     }
-    this.#histories.delete(token)
-    this.#histories.set(token, {
+    this.#crashHistories.delete(token)
+    this.#crashHistories.set(token, {
       crashes: (before?.crashes ?? 0) + 1,
       crash,
       isCause: isCause || before?.isCause === true,
     })
-    dropOldest(this.#histories, maxCrashHistories)
+    dropOldest(this.#crashHistories, maxCrashHistories)
   }
 }
 

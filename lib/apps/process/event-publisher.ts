@@ -15,7 +15,7 @@ export class AppEventPublisher {
   readonly #clock: Clock
   readonly #print: (app: string, line: string) => void
   /** The dropped events that haven't been reported yet, keyed by app name. */
-  readonly #dropped = new Map<string, { readonly count: number; readonly error: TelepathineError }>()
+  readonly #droppedEvents = new Map<string, { readonly count: number; readonly error: TelepathineError }>()
   #cancelReport: (() => void) | undefined
 
   /** @param print appends a line to an app's output */
@@ -30,7 +30,10 @@ export class AppEventPublisher {
     try {
       this.#peer.say(`apps:news:${app}`, value)
     } catch (error) {
-      this.#dropped.set(app, { count: (this.#dropped.get(app)?.count ?? 0) + 1, error: error as TelepathineError })
+      this.#droppedEvents.set(app, {
+        count: (this.#droppedEvents.get(app)?.count ?? 0) + 1,
+        error: error as TelepathineError,
+      })
       this.#cancelReport ??= this.#clock.after(reportIntervalMs, () => this.reportDropped())
     }
   }
@@ -48,8 +51,8 @@ export class AppEventPublisher {
   reportDropped(): void {
     this.#cancelReport?.()
     this.#cancelReport = undefined
-    for (const [app, { count, error }] of this.#dropped) {
-      this.#dropped.delete(app)
+    for (const [app, { count, error }] of this.#droppedEvents) {
+      this.#droppedEvents.delete(app)
       const loss = `${count} ${count === 1 ? 'message' : 'messages'} without a task could not be sent: ${error.message}`
       const remedy = 'send fewer or smaller messages'
       reportToAll({
@@ -57,7 +60,7 @@ export class AppEventPublisher {
         subject: app,
         cause: `${app}: ${loss}`,
         remedy,
-        reportLostMessages: 'messages',
+        lossKind: 'messages',
         count,
       })
       this.#print(app, `… ${loss}`)

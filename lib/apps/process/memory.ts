@@ -18,13 +18,13 @@ export function maxResidentMB(memoryMB: number): number {
  * Linux.
  */
 export class MemoryMonitor {
-  readonly #cancel: (() => void) | undefined
+  readonly #cancelTimer: (() => void) | undefined
 
   /** @param onExceeded called once, with the reason, when the process exceeds its limit */
   constructor(clock: Clock, pid: number, memoryMB: number, onExceeded: (reason: string) => void) {
     if (process.platform !== 'linux') return
     const max = maxResidentMB(memoryMB)
-    this.#cancel = every(clock, checkIntervalMs, () => {
+    this.#cancelTimer = every(clock, checkIntervalMs, () => {
       void readResidentMB(pid).then((resident) => {
         if (resident <= max) return
         this.stop()
@@ -35,7 +35,7 @@ export class MemoryMonitor {
   }
 
   stop(): void {
-    this.#cancel?.()
+    this.#cancelTimer?.()
   }
 }
 

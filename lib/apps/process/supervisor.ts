@@ -45,8 +45,8 @@ const maxFallbacks = 3
 /** The checks that a new process must pass before it is considered to be running. */
 interface StartupChecks {
   /** Whether this peer is the first to try the version, in which case it must stay up for `canaryUptimeMs`. */
-  readonly isFirst: boolean
-  readonly awaitsTasks: boolean
+  readonly isCanary: boolean
+  readonly mustAcceptTasks: boolean
   /** Whether the previous version accepted tasks. If so, exporting a handler that receives none is a failure. */
   readonly replacesWorker?: boolean
 }
@@ -82,13 +82,13 @@ export function appServiceName(app: string): string {
 export class AppSupervisor {
   readonly app: string
   readonly #owner: SupervisorOwner
-  readonly #recovery: CrashRecovery
+  readonly #crashRecovery: CrashRecovery
   #runner: AppRunner | undefined
   /** The code that the current runner is running. */
   #code: AppCode | undefined
-  #withdraw: Withdraw | undefined
+  #withdrawCallback: Withdraw | undefined
   /** Whether this peer should offer the app's service whenever the app is up. */
-  #isOffered = false
+  #shouldOfferService = false
   /** Whether the service is being offered for an app that doesn't accept tasks yet. */
   #isStarting = false
   /** Whether the current runner replaced one that accepted tasks. */
@@ -99,7 +99,7 @@ export class AppSupervisor {
   readonly #pendingStops = new Set<Promise<void>>()
   #desiredState: Want
   /** Whether this peer is selected to run the app. */
-  #isChosen = false
+  #isSelected = false
   /** Why this peer can't run the app despite being selected. */
   #blockedReason: string | undefined
   /**
@@ -124,7 +124,7 @@ export class AppSupervisor {
     this.app = app
     this.#owner = owner
     this.#desiredState = want
-    this.#recovery = new CrashRecovery({
+    this.#crashRecovery = new CrashRecovery({
       sharedRunner: () => this.#activeRunner,
       createRunner: () =>
         new AppRunner(
@@ -141,7 +141,7 @@ export class AppSupervisor {
 
   /** Whether the app should run on this peer, or is still running on it. */
   get isInUse(): boolean {
-    return this.#isChosen || this.#runner !== undefined
+    return this.#isSelected || this.#runner !== undefined
   }
 
   /** The hash of the running app's archive, or undefined if there is none. */
@@ -171,17 +171,17 @@ export class AppSupervisor {
       want.order === this.#desiredState.order &&
       want.hash === this.#desiredState.hash &&
       blockedReason === this.#blockedReason
-    if (this.#stepController && isSame && isChosen === this.#isChosen) return this.#publishStoredHash()
+    if (this.#stepController && isSame && isChosen === this.#isSelected) return this.#publishStoredHash()
     this.#desiredState = want
-    this.#isChosen = isChosen
+    this.#isSelected = isChosen
     this.#blockedReason = blockedReason
     this.#isRunnerCurrent = false
     this.#backoff = new RestartBackoff()
     // Reset the status, so that a caller waiting for this command doesn't mistake the previous state for its result.
     const fresh = { order: want.order, error: blockedReason, tried: false }
-    if (blockedReason !== undefined) this.#publish({ ...fresh, state: 'failed' })
-    else if (this.#shouldRun) this.#publish({ ...fresh, state: 'starting' })
-    this.#startStep('superseded by another start or stop request', (signal) => this.#run(signal))
+    if (blockedReason !== undefined) this.#publishStatus({ ...fresh, state: 'failed' })
+    else if (this.#shouldRun) this.#publishStatus({ ...fresh, state: 'starting' })
+    this.#startStep('superseded by another start or stop request', (signal) => this.#applyDesiredState(signal))
   }
 
   /** Stops accepting tasks. Stops the app once the running tasks have finished, or after `graceMs`. */
@@ -195,7 +195,7 @@ export class AppSupervisor {
   /** Stops all of the app's processes immediately. Their jobs return to the queue. */
   async stopNow(): Promise<void> {
     const runners = [...this.#drainingRunners.keys(), ...(this.#runner ? [this.#runner] : [])]
-    await Promise.all([...runners, this.#recovery].map((each) => each.stop()))
+    await Promise.all([...runners, this.#crashRecovery].map((each) => each.stop()))
   }
 
   /** Aborts the current step, and runs the next one once it has finished. */
@@ -207,37 +207,39 @@ export class AppSupervisor {
   }
 
   get #shouldRun(): boolean {
-    return this.#desiredState.run && this.#isChosen
+    return this.#desiredState.run && this.#isSelected
   }
 
   /** Starts or stops the app. Never rejects, because failures are published as the status instead. */
-  async #run(signal: AbortSignal): Promise<void> {
+  async #applyDesiredState(signal: AbortSignal): Promise<void> {
     const { order } = this.#desiredState
     try {
-      if (this.#shouldRun) return await this.#start(signal)
+      if (this.#shouldRun) return await this.#startApp(signal)
       // Stop waiting for the remaining tasks if a new command arrives.
       await Promise.race([this.#drainAndStop(this.#owner.graceMs, signal), waitForAbort(signal)])
       if (signal.aborted || this.#blockedReason !== undefined) return
-      this.#publish({ state: 'stopped', order, holds: this.#storedHash(), error: undefined, tried: false })
+      this.#publishStatus({ state: 'stopped', order, holds: this.#storedHash(), error: undefined, tried: false })
     } catch (error) {
       if (signal.aborted) return
       const { code, message } = error as NodeJS.ErrnoException
       // The old version keeps running.
-      this.#publish({ state: 'failed', order, error: message.slice(0, maxErrorLength) })
+      this.#publishStatus({ state: 'failed', order, error: message.slice(0, maxErrorLength) })
       if (code === 'ERR_DENIED') this.#owner.onCodeRejected(this.app, error as Error)
-      await this.#recover(error, signal)
+      await this.#recoverFromFailure(error, signal)
     }
   }
 
   /**
    * Recovers from a failed command by running the last version that ran. Retries the start if it could succeed later.
    */
-  async #recover(failure: unknown, signal: AbortSignal): Promise<void> {
-    if (!this.#runner) await this.#fallBack(signal)
+  async #recoverFromFailure(failure: unknown, signal: AbortSignal): Promise<void> {
+    if (!this.#runner) await this.#startEarlierVersion(signal)
     if (signal.aborted) return
     this.#cancelRetry = this.#owner.clock.after(this.#backoff.recordCrash(0), () => {
       const isDue = this.#shouldRetry(failure)
-      this.#startStep('the start is being retried', (next) => (isDue ? this.#run(next) : this.#recover(failure, next)))
+      this.#startStep('the start is being retried', (next) =>
+        isDue ? this.#applyDesiredState(next) : this.#recoverFromFailure(failure, next),
+      )
     })
   }
 
@@ -250,7 +252,7 @@ export class AppSupervisor {
     )
   }
 
-  async #fallBack(signal: AbortSignal): Promise<void> {
+  async #startEarlierVersion(signal: AbortSignal): Promise<void> {
     const { catalog } = this.#owner
     for (const name of catalog
       .ran(this.app)
@@ -259,8 +261,8 @@ export class AppSupervisor {
       try {
         const code = await catalog.resolveEarlier(this.app, name, signal)
         signal.throwIfAborted()
-        this.#switchTo(await this.#launch(code, { isFirst: false, awaitsTasks: false }, signal), code)
-        return this.#publish({ version: code.spec.version })
+        this.#switchToRunner(await this.#launchRunner(code, { isCanary: false, mustAcceptTasks: false }, signal), code)
+        return this.#publishStatus({ version: code.spec.version })
       } catch (error) {
         log('version %d of %s also failed to start: %s', name.version, this.app, error)
         if (signal.aborted) return
@@ -268,12 +270,12 @@ export class AppSupervisor {
     }
   }
 
-  async #start(signal: AbortSignal): Promise<void> {
+  async #startApp(signal: AbortSignal): Promise<void> {
     const want = this.#desiredState
     const { catalog } = this.#owner
     // If the app was being stopped, start a new process, because its files may have changed.
-    if (!this.#isOffered) this.#retireRunner()
-    if (want.hash !== undefined && !catalog.has(want.hash)) this.#publish({ state: 'fetching' })
+    if (!this.#shouldOfferService) this.#retireRunner()
+    if (want.hash !== undefined && !catalog.has(want.hash)) this.#publishStatus({ state: 'fetching' })
     const code = await catalog.resolveRequested(this.app, want, this.#owner.isProven(this.app, want), signal)
     signal.throwIfAborted()
     const isSame =
@@ -282,20 +284,20 @@ export class AppSupervisor {
     const { state = 'stopped' } = this.#runner ?? {}
     if (isSame && state !== 'failed' && state !== 'stopped') {
       this.#isRunnerCurrent = true
-      return this.#publish({ state, holds: this.#storedHash() })
+      return this.#publishStatus({ state, holds: this.#storedHash() })
     }
-    let isFirst = false
+    let isCanary = false
     if (want.hash !== undefined) {
-      this.#publish({ state: 'ready', holds: this.#storedHash() })
-      isFirst = await this.#owner.waitForTurn(this.app, want, signal)
+      this.#publishStatus({ state: 'ready', holds: this.#storedHash() })
+      isCanary = await this.#owner.waitForTurn(this.app, want, signal)
     }
-    this.#publish({ state: 'starting', tried: true })
-    const replacesWorker = this.#runner?.hasAcceptedTasks ?? (isFirst && want.replacesWorker === true)
-    const awaitsTasks = replacesWorker || this.#awaitsTasks(want, isFirst)
-    const runner = await this.#launch(code, { isFirst, awaitsTasks, replacesWorker }, signal)
-    this.#switchTo(runner, code)
+    this.#publishStatus({ state: 'starting', tried: true })
+    const replacesWorker = this.#runner?.hasAcceptedTasks ?? (isCanary && want.replacesWorker === true)
+    const mustAcceptTasks = replacesWorker || this.#mustAcceptTasks(want, isCanary)
+    const runner = await this.#launchRunner(code, { isCanary, mustAcceptTasks, replacesWorker }, signal)
+    this.#switchToRunner(runner, code)
     this.#isRunnerCurrent = want === this.#desiredState
-    this.#publish({ version: code.spec.version })
+    this.#publishStatus({ version: code.spec.version })
     this.#handleStateChange(runner.state, runner.reason)
   }
 
@@ -303,12 +305,12 @@ export class AppSupervisor {
    * Whether a new version must accept tasks before it is considered to be running. This is required if the version that
    * it replaces may be accepting them.
    */
-  #awaitsTasks({ hash }: Want, isFirst: boolean): boolean {
+  #mustAcceptTasks({ hash }: Want, isFirst: boolean): boolean {
     if (this.#runner) return this.#runner.hasAcceptedTasks
     return isFirst && this.#owner.catalog.ran(this.app).some((name) => name.hash !== hash)
   }
 
-  async #launch(code: AppCode, checks: StartupChecks, signal: AbortSignal): Promise<AppRunner> {
+  async #launchRunner(code: AppCode, checks: StartupChecks, signal: AbortSignal): Promise<AppRunner> {
     const runner: AppRunner = new AppRunner(
       code.spec,
       this.#owner,
@@ -320,9 +322,9 @@ export class AppSupervisor {
     signal.addEventListener('abort', stop)
     try {
       await runner.start()
-      if (checks.awaitsTasks) await runner.verifyStaysUp(handoffTimeoutMs, { untilReady: true })
+      if (checks.mustAcceptTasks) await runner.verifyStaysUp(handoffTimeoutMs, { untilReady: true })
       if (checks.replacesWorker && runner.handlerIssue !== undefined) throw new UnusedHandlerError(runner.handlerIssue)
-      if (checks.isFirst) await runner.verifyStaysUp(canaryUptimeMs)
+      if (checks.isCanary) await runner.verifyStaysUp(canaryUptimeMs)
       signal.throwIfAborted()
       return runner
     } catch (error) {
@@ -337,18 +339,18 @@ export class AppSupervisor {
     // The two versions can't run side by side, so stop the old one. It is restarted if the new one still fails.
     await this.#drainAndStop(this.#owner.graceMs, signal)
     signal.throwIfAborted()
-    return this.#launch(code, checks, signal)
+    return this.#launchRunner(code, checks, signal)
   }
 
   /** Routes all new tasks to `runner`. The previous runner finishes the tasks that it already has. */
-  #switchTo(runner: AppRunner, code: AppCode): void {
+  #switchToRunner(runner: AppRunner, code: AppCode): void {
     const [before, after] = [this.#runner?.spec.config, code.spec.config]
     if (before?.concurrency !== after.concurrency || before.queue !== after.queue) this.#withdrawService()
     this.#replacesWorker = this.#runner?.hasAcceptedTasks === true
     this.#retireRunner()
     this.#runner = runner
     this.#code = code
-    this.#serve()
+    this.#offerService()
   }
 
   #createRunnerOwner(onStateChange: RunnerOwner['onStateChange']): RunnerOwner {
@@ -380,8 +382,8 @@ export class AppSupervisor {
     void ended.finally(() => this.#pendingStops.delete(ended))
   }
 
-  #serve(): void {
-    this.#isOffered = true
+  #offerService(): void {
+    this.#shouldOfferService = true
     const { acceptsTasks, spec } = this.#activeRunner
     if (this.#isStarting === acceptsTasks) this.#withdrawService()
     this.#isStarting = !acceptsTasks
@@ -392,7 +394,7 @@ export class AppSupervisor {
       const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
       return this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
     }
-    this.#withdraw ??= work.serve(appServiceName(this.app), handler, {
+    this.#withdrawCallback ??= work.serve(appServiceName(this.app), handler, {
       concurrency,
       queue,
       // If the peer has a queue, the app also runs jobs from it.
@@ -407,7 +409,7 @@ export class AppSupervisor {
       const runner = this.#activeRunner
       try {
         // A call runs at most once, so only jobs are retried after a crash.
-        return await (token === undefined ? runner.run(input, options) : this.#recovery.run(token, input, options))
+        return await (token === undefined ? runner.run(input, options) : this.#crashRecovery.run(token, input, options))
       } catch (error) {
         const isUnsent = error instanceof TelepathineError && error.code === 'ERR_DRAINING'
         if (!isUnsent || runner === this.#runner) throw error
@@ -421,7 +423,7 @@ export class AppSupervisor {
    */
   #publishStoredHash(): void {
     const holds = this.#storedHash()
-    if (this.#status.state === 'stopped' && holds !== this.#status.holds) this.#publish({ holds })
+    if (this.#status.state === 'stopped' && holds !== this.#status.holds) this.#publishStatus({ holds })
   }
 
   /** Returns the requested version's manifest hash if other peers can download that version from this one. */
@@ -433,13 +435,13 @@ export class AppSupervisor {
   /** Handles a change in the current runner's state. */
   #handleStateChange(state: AppRunner['state'], reason?: string): void {
     if (this.#runner?.isRestartDelayed === true) this.#withdrawService()
-    else if (state === 'running' && this.#isOffered) this.#tryServe()
-    if (this.#isRunnerCurrent) this.#publish({ state, error: state === 'running' ? undefined : reason })
+    else if (state === 'running' && this.#shouldOfferService) this.#tryOfferService()
+    if (this.#isRunnerCurrent) this.#publishStatus({ state, error: state === 'running' ? undefined : reason })
   }
 
-  #tryServe(): void {
+  #tryOfferService(): void {
     try {
-      this.#serve()
+      this.#offerService()
     } catch (error) {
       // The dispatcher or the queue is shutting down.
       log('cannot serve %s: %s', this.app, error)
@@ -448,7 +450,7 @@ export class AppSupervisor {
 
   /** Stops the app like {@link AppSupervisor.close}, unless `resumeSignal` aborts before its tasks have finished. */
   async #drainAndStop(graceMs: number, resumeSignal?: AbortSignal): Promise<void> {
-    this.#isOffered = false
+    this.#shouldOfferService = false
     this.#withdrawService()
     const cancel = setLongTimeout(this.#owner.clock, graceMs, () => void this.stopNow())
     resumeSignal?.addEventListener('abort', cancel)
@@ -463,8 +465,8 @@ export class AppSupervisor {
 
   /** Stops accepting tasks. Running tasks continue. */
   #withdrawService(): void {
-    const withdraw = this.#withdraw
-    this.#withdraw = undefined
+    const withdraw = this.#withdrawCallback
+    this.#withdrawCallback = undefined
     if (withdraw) this.#trackStop(withdraw({ grace: Infinity }))
   }
 
@@ -477,7 +479,7 @@ export class AppSupervisor {
     )
   }
 
-  #publish(change: Partial<Standing>): void {
+  #publishStatus(change: Partial<Standing>): void {
     const { notice: _, ...standing } = { ...this.#status, ...change }
     const notice = this.#getNotice(standing)
     this.#status = { ...standing, ...(notice !== undefined && { notice }) }

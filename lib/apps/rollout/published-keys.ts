@@ -28,7 +28,7 @@ export class PublishedKeys {
 
   set(key: string, value: unknown): void {
     this.#values.set(key, value)
-    this.#write(key)
+    this.#publishKey(key)
   }
 
   /** Deletes all keys that start with `prefix`. */
@@ -36,16 +36,16 @@ export class PublishedKeys {
     for (const key of this.#values.keys()) {
       if (!key.startsWith(prefix)) continue
       this.#values.delete(key)
-      this.#write(key)
+      this.#publishKey(key)
     }
   }
 
   /** Retries the writes that were rejected. */
   retry(): void {
-    for (const key of this.#failedKeys) this.#write(key)
+    for (const key of this.#failedKeys) this.#publishKey(key)
   }
 
-  #write(key: string): void {
+  #publishKey(key: string): void {
     try {
       if (this.#values.has(key)) this.#peer.set(key, this.#values.get(key))
       else this.#peer.delete(key)

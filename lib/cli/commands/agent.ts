@@ -2,10 +2,10 @@ import { join as path } from 'node:path'
 import type { Command } from 'commander'
 import { deferred } from '../../common/async/wait.js'
 import { addJoinOptions, joinCluster, type JoinOptions } from '../nanite/join.js'
-import { integerInRange, repeatable } from '../common/arguments.js'
+import { integerInRange, collectRepeatedOption } from '../common/arguments.js'
 import { waitForAbort, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
 import { print, printJSON } from '../common/output.js'
-import { useOutputAs } from '../common/stdio.js'
+import { setOutputRole } from '../common/stdio.js'
 
 interface Options extends JoinOptions {
   readonly tag?: readonly string[]
@@ -24,7 +24,7 @@ export function agent(program: Command): void {
     .description('run a Nanite agent that serves the actors in a directory')
     .argument('<dir>', 'directory containing actors/*.js and an optional init.js')
   addJoinOptions(command)
-    .option('--tag <tag>', 'tag that mappers can use to select this agent (repeatable)', repeatable)
+    .option('--tag <tag>', 'tag that mappers can use to select this agent (repeatable)', collectRepeatedOption)
     .option('--ping-time <seconds>', 'interval between status updates', integerInRange(1, 86_400))
     .option('--prefetch <number>', 'maximum number of concurrent requests', integerInRange(1, 1_000_000))
     .option('--json', 'output newline-delimited JSON')
@@ -32,11 +32,11 @@ export function agent(program: Command): void {
       'after',
       '\nActor files and init.js can use the `Nanite` global:\n  class Mock extends Nanite.Actor { … }',
     )
-    .action(run)
+    .action(runAgent)
 }
 
-async function run(dir: string, options: Options): Promise<void> {
-  useOutputAs('log')
+async function runAgent(dir: string, options: Options): Promise<void> {
+  setOutputRole('log')
   const { requested, forced } = listenForSignals()
   const [{ Agent }, { loadActors }] = await Promise.all([
     import('../../nanite/index.js'),

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { Command } from 'commander'
-import { examples } from '../common/peer-command.js'
+import { formatExamples } from '../common/peer-command.js'
 
 /** Adds the `backup` command, which copies an embedded queue, even while it is in use. */
 export function backup(program: Command): void {
@@ -11,7 +11,7 @@ export function backup(program: Command): void {
     .description('back up an embedded queue, even while it is in use')
     .argument('<queue>', 'queue directory')
     .argument('<copy>', 'destination directory (must be new or empty)')
-    .addHelpText('after', examples('backup ./queue ./queue-backup'))
+    .addHelpText('after', formatExamples('backup ./queue ./queue-backup'))
     .action(async (from: string, to: string) => {
       const dir = resolve(from)
       if (!existsSync(join(dir, 'data.mdb'))) {

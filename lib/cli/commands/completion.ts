@@ -1,5 +1,5 @@
 import { type Command, Argument } from 'commander'
-import { examples } from '../common/peer-command.js'
+import { formatExamples } from '../common/peer-command.js'
 import { print } from '../common/output.js'
 
 /** Adds the `completion` command, which prints a shell completion script. */
@@ -12,7 +12,7 @@ export function completion(program: Command): void {
       'after',
       `\nFor bash, add this to ~/.bashrc:\n  source <(telepathine completion bash)\n` +
         `For zsh, add this to ~/.zshrc after compinit:\n  source <(telepathine completion zsh)\n` +
-        examples('completion bash'),
+        formatExamples('completion bash'),
     )
     .action((shell: 'bash' | 'zsh') => print(shell === 'bash' ? bashScript(program) : zshScript(program)))
 }

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { waitForAbort, createInterruptSignal } from '../common/shutdown.js'
-import { useOutputAs } from '../common/stdio.js'
+import { setOutputRole } from '../common/stdio.js'
 
 /** Adds the `demo` command, which runs a cluster of five processes on this machine and prints what happens. */
 export function demo(program: Command): void {
@@ -8,11 +8,11 @@ export function demo(program: Command): void {
     .command('demo')
     .description('run a demo cluster of five peers on this machine')
     .option('--stay', 'keep the cluster running until you press Ctrl-C')
-    .action(async (options: { stay?: boolean }) => run(options.stay ?? false))
+    .action(async (options: { stay?: boolean }) => runDemoCommand(options.stay ?? false))
 }
 
-async function run(stay: boolean): Promise<void> {
-  if (stay) useOutputAs('log')
+async function runDemoCommand(stay: boolean): Promise<void> {
+  if (stay) setOutputRole('log')
   const [{ DemoCluster }, { Screen }, { runDemo }] = await Promise.all([
     import('../demo/cluster.js'),
     import('../demo/screen.js'),

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander'
 import type { EntityKeys, StoredEntity } from '../../entities/index.js'
 import { integerInRange, type PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/peer-command.js'
+import { type PeerCommandOptions, createClient, formatExamples, peerCommand } from '../common/peer-command.js'
 import { sanitize, print, printJSON, printValue, warn } from '../common/output.js'
 
 interface EntitiesOptions extends PeerCommandOptions {
@@ -24,7 +24,7 @@ export function entities(program: Command): void {
     .option('--json', 'output as JSON: { keys, next } or { state, version, isKept }')
     .addHelpText(
       'after',
-      examples('entities :1111 room', 'entities :1111 room tea', 'entities :1111 room tea --delete'),
+      formatExamples('entities :1111 room', 'entities :1111 room tea', 'entities :1111 room tea --delete'),
     )
     .action(
       async (

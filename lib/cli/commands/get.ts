@@ -1,6 +1,12 @@
 import { type Command, Option } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
+import {
+  type PeerCommandOptions,
+  peerCommand,
+  createClient,
+  formatExamples,
+  statePath,
+} from '../common/peer-command.js'
 import { printJSON, printValue } from '../common/output.js'
 
 /** Adds the `get` command, which prints the value of a key. */
@@ -13,7 +19,10 @@ export function get(program: Command): void {
     )
     .option('--map <name>', 'read the key from this shared map')
     .option('--json', 'output the key, value, expiresAt and owner as JSON')
-    .addHelpText('after', examples('get :1111 mode --map settings', 'get :1111 load --peer 127.0.0.1:2222 --json'))
+    .addHelpText(
+      'after',
+      formatExamples('get :1111 mode --map settings', 'get :1111 load --peer 127.0.0.1:2222 --json'),
+    )
     .action(
       async (address: PeerAddress, key: string, options: PeerCommandOptions & { peer?: string; map?: string }) => {
         const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
-import { examples } from '../common/peer-command.js'
-import { addStreamCommand } from '../common/follow.js'
+import { formatExamples } from '../common/peer-command.js'
+import { addStreamCommand } from '../common/stream-command.js'
 import { sanitize } from '../common/output.js'
 
 /** Adds the `hear` command, which prints events as they arrive. */
@@ -10,5 +10,5 @@ export function hear(program: Command): void {
     description: 'stream events from all peers',
     subject: 'event',
     format: ({ event, from, data }) => sanitize(`${String(from)} ${String(event)} ${JSON.stringify(data)}`),
-  }).addHelpText('after', examples('hear :1111', "hear :1111 'order:*' --json"))
+  }).addHelpText('after', formatExamples('hear :1111', "hear :1111 'order:*' --json"))
 }

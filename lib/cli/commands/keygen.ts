@@ -25,7 +25,9 @@ export function keygen(program: Command): void {
     )
     .option('--json', 'output as JSON')
     .action((options: Options) => {
-      const keys: Readonly<Record<string, string>> = options.deploy ? deployKeys() : { networkKey: networkKey() }
+      const keys: Readonly<Record<string, string>> = options.deploy
+        ? generateDeployKeys()
+        : { networkKey: networkKey() }
       const { networkKey: secret = keys['privateKey'] ?? '', publicKey } = keys
       const text = (key: string): string => (key.endsWith('\n') ? key : `${key}\n`)
       if (options.out !== undefined) {
@@ -42,7 +44,7 @@ function networkKey(): string {
   return randomBytes(keyBytes).toString('base64url')
 }
 
-function deployKeys(): { publicKey: string; privateKey: string } {
+function generateDeployKeys(): { publicKey: string; privateKey: string } {
   const { generateKeyPairSync } = process.getBuiltinModule('node:crypto')
   return generateKeyPairSync('ed25519', {
     publicKeyEncoding: { type: 'spki', format: 'pem' },

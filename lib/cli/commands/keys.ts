@@ -1,6 +1,12 @@
 import { type Command, Option } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
+import {
+  type PeerCommandOptions,
+  peerCommand,
+  createClient,
+  formatExamples,
+  statePath,
+} from '../common/peer-command.js'
 import { sanitize, print, printJSON } from '../common/output.js'
 
 /** Adds the `keys` command, which lists a peer's keys. */
@@ -12,7 +18,7 @@ export function keys(program: Command): void {
     )
     .option('--map <name>', 'list the keys in this shared map')
     .option('--json', 'output as JSON')
-    .addHelpText('after', examples('keys :1111 --map settings', 'keys :1111 --peer 127.0.0.1:2222 --json'))
+    .addHelpText('after', formatExamples('keys :1111 --map settings', 'keys :1111 --peer 127.0.0.1:2222 --json'))
     .action(async (address: PeerAddress, options: PeerCommandOptions & { peer?: string; map?: string }) => {
       const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`
       const path = `${statePath(options.map)}${query}`

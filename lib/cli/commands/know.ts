@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
-import { examples } from '../common/peer-command.js'
-import { addStreamCommand } from '../common/follow.js'
+import { formatExamples } from '../common/peer-command.js'
+import { addStreamCommand } from '../common/stream-command.js'
 import { sanitize } from '../common/output.js'
 
 /** Adds the `know` command, which prints keys as they change. */
@@ -10,5 +10,5 @@ export function know(program: Command): void {
     description: 'stream key updates from all peers',
     subject: 'key',
     format: ({ peer, key, value }) => sanitize(`${String(peer)} ${String(key)} ${JSON.stringify(value)}`),
-  }).addHelpText('after', examples('know :1111', "know :1111 'price:*' --json"))
+  }).addHelpText('after', formatExamples('know :1111', "know :1111 'price:*' --json"))
 }

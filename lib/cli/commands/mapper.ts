@@ -6,7 +6,7 @@ import type { Mapper } from '../../nanite/index.js'
 import { addJoinOptions, joinCluster, type JoinOptions } from '../nanite/join.js'
 import { warn } from '../common/output.js'
 import { waitForAbort, exit, exitSoonAfter, listenForSignals, delayAbort, stopPeer } from '../common/shutdown.js'
-import { useOutputAs } from '../common/stdio.js'
+import { setOutputRole } from '../common/stdio.js'
 
 interface Options extends JoinOptions {
   readonly history: string
@@ -36,11 +36,11 @@ Enter JavaScript, or paste Ruby examples from the original Nanite docs:
   Nanite.request('/foo/bar', 'hi', :all) {|res| p res }
 If you pipe requests in, the shell waits for the responses before it exits.`,
     )
-    .action(run)
+    .action(runMapper)
 }
 
-async function run(options: Options): Promise<void> {
-  useOutputAs('report')
+async function runMapper(options: Options): Promise<void> {
+  setOutputRole('report')
   const [nanite, { runShell, formatAgents }] = await Promise.all([
     import('../../nanite/index.js'),
     import('../nanite/shell.js'),

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/peer-command.js'
-import { sanitize, print, printJSON, printTable, shortAge } from '../common/output.js'
+import { type PeerCommandOptions, peerCommand, createClient, formatExamples } from '../common/peer-command.js'
+import { sanitize, print, printJSON, printTable, formatShortAge } from '../common/output.js'
 
 interface Member {
   readonly name: string
@@ -17,14 +17,14 @@ export function members(program: Command): void {
   peerCommand(program, 'members')
     .description('list cluster members and their states')
     .option('--json', 'output as JSON')
-    .addHelpText('after', examples('members :1111', 'members :1111 --json'))
+    .addHelpText('after', formatExamples('members :1111', 'members :1111 --json'))
     .action(async (address: PeerAddress, options: PeerCommandOptions) => {
       const found = (await createClient(address, options).request('/peers')) as readonly Member[]
       if (options.json) return printJSON(found)
       const now = Date.now()
       const rows = found.map(({ name, state, self, since, metadata }) => {
         const more = metadata === undefined || metadata === null ? '' : JSON.stringify(metadata)
-        return [name, state, shortAge(now - since), [self ? '(asked)' : '', more].filter(Boolean).join(' ')]
+        return [name, state, formatShortAge(now - since), [self ? '(asked)' : '', more].filter(Boolean).join(' ')]
       })
       printTable(['PEER', 'STATE', 'FOR', ''], rows)
       const lines = found.flatMap(({ name, problems = [] }) =>

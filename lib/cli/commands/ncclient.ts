@@ -12,11 +12,11 @@ export function ncclient(program: Command): void {
     .argument('[config]', 'server config file, used to find the socket directory')
     .option('--history <file>', 'shell history file', join(homedir(), '.netcluster_history'))
     .addHelpText('after', '\nYou can also pipe commands in:\n  echo "showconfig()" | telepathine ncclient')
-    .action(run)
+    .action(runControlShell)
 }
 
-async function run(path: string | undefined, options: { history: string }): Promise<void> {
-  const [{ NCAgent }, { Requests }, { Shell }] = await Promise.all([
+async function runControlShell(path: string | undefined, options: { history: string }): Promise<void> {
+  const [{ NCAgent }, { ControlRequests }, { Shell }] = await Promise.all([
     import('../../netcluster/index.js'),
     import('../ncclient/requests.js'),
     import('../ncclient/shell.js'),
@@ -26,7 +26,13 @@ async function run(path: string | undefined, options: { history: string }): Prom
   await agent.connect('control')
   try {
     const history = process.stdin.isTTY ? await History.open(options.history) : undefined
-    const failed = await new Shell(new Requests(agent), process.stdin, process.stdout, process.stderr, history).run()
+    const failed = await new Shell(
+      new ControlRequests(agent),
+      process.stdin,
+      process.stdout,
+      process.stderr,
+      history,
+    ).run()
     if (failed && !process.stdin.isTTY) process.exitCode = 1
   } finally {
     await agent.disconnect()

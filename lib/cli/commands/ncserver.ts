@@ -3,7 +3,7 @@ import { errorCodeOf } from '../../common/thrown.js'
 import type { NCServer } from '../../netcluster/index.js'
 import { warn } from '../common/output.js'
 import { exit } from '../common/shutdown.js'
-import { useOutputAs } from '../common/stdio.js'
+import { setOutputRole } from '../common/stdio.js'
 import { explainError } from '../settings/diagnostics.js'
 import { readServerConfig } from '../settings/server-config.js'
 
@@ -17,11 +17,11 @@ export function ncserver(program: Command): void {
       'config file (JSON with comments); by default, the server has the channels control, A and B, and no networking',
     )
     .addHelpText('after', '\nSend SIGHUP to reload the config file, and SIGINT or SIGTERM to stop the server.')
-    .action(run)
+    .action(runServer)
 }
 
-async function run(path: string | undefined): Promise<void> {
-  useOutputAs('log')
+async function runServer(path: string | undefined): Promise<void> {
+  setOutputRole('log')
   const { NCServer: Server } = await import('../../netcluster/index.js')
   const server = new Server()
   server.on('error', ({ message }) => warn(message))
@@ -29,9 +29,9 @@ async function run(path: string | undefined): Promise<void> {
   const stopRequested = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
-  if (path !== undefined) process.on('SIGHUP', () => void reload(server, path))
+  if (path !== undefined) process.on('SIGHUP', () => void reloadConfig(server, path))
   await server.start()
-  process.stdout.write(`${status(server)}\n`)
+  process.stdout.write(`${formatStatus(server)}\n`)
   await stopRequested
   // An error during shutdown means that messages were lost, so the command must fail.
   server.on('error', () => (process.exitCode = 1))
@@ -41,16 +41,16 @@ async function run(path: string | undefined): Promise<void> {
   await exit()
 }
 
-async function reload(server: NCServer, path: string): Promise<void> {
+async function reloadConfig(server: NCServer, path: string): Promise<void> {
   try {
     await server.reload(await readServerConfig(path))
-    process.stdout.write(`${status(server)}\n`)
+    process.stdout.write(`${formatStatus(server)}\n`)
   } catch (error) {
     warn(explainError(error))
   }
 }
 
-function status(server: NCServer): string {
+function formatStatus(server: NCServer): string {
   const channels = Object.keys(server.config.channels).join(', ')
   const network = server.address === undefined ? 'no network' : `network at ${server.address}`
   return `channels ${channels} in ${server.socketdir}; ${network}`

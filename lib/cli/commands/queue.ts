@@ -2,9 +2,16 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { Discarded } from '../../work/index.js'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/peer-command.js'
+import { type PeerCommandOptions, peerCommand, createClient, formatExamples } from '../common/peer-command.js'
 import { type PeerClient, PeerHTTPError } from '../common/client.js'
-import { printDead, printFinished, printJob, printPage, printQueues, type QueueSummary } from '../common/job-output.js'
+import {
+  printDeadLetters,
+  printFinishedJobs,
+  printJob,
+  printJobPage,
+  printQueues,
+  type QueueSummary,
+} from '../common/job-output.js'
 import { print, printJSON, printValue, warn } from '../common/output.js'
 
 interface QueueOptions extends PeerCommandOptions {
@@ -73,7 +80,7 @@ export function queue(program: Command): void {
     .option('--overview', 'with --json and no [name], include workers, job ages and idle job names')
     .addHelpText(
       'after',
-      examples(
+      formatExamples(
         'queue :1111',
         'queue :1111 invoice',
         'queue :1111 invoice --state running',
@@ -132,7 +139,7 @@ export function queue(program: Command): void {
       }
       if (state === 'finished') await requireNewerRelease(client, '--state finished')
       const order = await resolveOrder(client, options)
-      return (state === undefined ? listDead : listState)(list, { ...options, ...(order && { order }) })
+      return (state === undefined ? listDeadLetters : listJobsInState)(list, { ...options, ...(order && { order }) })
     })
 }
 
@@ -179,15 +186,16 @@ async function fetchOverview(client: PeerClient): Promise<QueueSummary[]> {
   return overview.map((each) => (counted.has(each.name) ? { ...each, ...counted.get(each.name), atLeast: [] } : each))
 }
 
-async function listState(list: FetchJobs, options: QueueOptions): Promise<void> {
+async function listJobsInState(list: FetchJobs, options: QueueOptions): Promise<void> {
   const { state, from, order, json } = options
   if (json) return printJSON(await list({ state, from, order }))
-  if (state === 'finished') return printFinished((await list({ state, from, preview: maxCellLength })) as FinishedRows)
-  if (state === 'dead' && order !== undefined) return listDead(list, options)
-  printPage((await list({ state, from, order })) as JobPage)
+  if (state === 'finished')
+    return printFinishedJobs((await list({ state, from, preview: maxCellLength })) as FinishedRows)
+  if (state === 'dead' && order !== undefined) return listDeadLetters(list, options)
+  printJobPage((await list({ state, from, order })) as JobPage)
 }
 
-async function listDead(list: FetchJobs, { json, from, order = 'oldest' }: QueueOptions): Promise<void> {
+async function listDeadLetters(list: FetchJobs, { json, from, order = 'oldest' }: QueueOptions): Promise<void> {
   const preview = json ? undefined : maxCellLength
   // JetStream and RabbitMQ reject requests for a paginated list.
   const ignoreUnsupportedPaging = (error: unknown): undefined => {
@@ -198,7 +206,7 @@ async function listDead(list: FetchJobs, { json, from, order = 'oldest' }: Queue
     : ((await list({ state: 'dead', order, from, preview }).catch(ignoreUnsupportedPaging)) as JobPage | undefined)
   const letters = page?.jobs ?? ((await list({ order, preview })) as JobRow[])
   if (json) printJSON(letters)
-  else printDead(letters)
+  else printDeadLetters(letters)
   if (page?.next !== undefined) warn(`more: --state dead --order ${order} --from ${page.next}`)
   if (page === undefined && letters.length === maxDeadLetters)
     warn(`there may be more than these ${order} ${maxDeadLetters} dead letters`)

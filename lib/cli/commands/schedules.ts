@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import type { ScheduleRow } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/peer-command.js'
+import { type PeerCommandOptions, createClient, formatExamples, peerCommand } from '../common/peer-command.js'
 import { print, printJSON, printTable } from '../common/output.js'
 
 interface ScheduleOptions extends PeerCommandOptions {
@@ -20,7 +20,10 @@ export function schedules(program: Command): void {
     .option('--resume <name>', 'resume a paused schedule')
     .option('--remove <name>', 'remove a schedule')
     .option('--json', 'output as JSON')
-    .addHelpText('after', examples('schedules :1111', 'schedules :1111 --run report', 'schedules :1111 --pause report'))
+    .addHelpText(
+      'after',
+      formatExamples('schedules :1111', 'schedules :1111 --run report', 'schedules :1111 --pause report'),
+    )
     .addHelpText('after', '\nIf a schedule has an ID, pass the ID instead of the name.')
     .action(async (address: PeerAddress, options: ScheduleOptions) => {
       const client = createClient(address, options)

@@ -1,9 +1,15 @@
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
-import { parseAppName, jsonOrText, type PeerAddress, integerInRange, repeatable } from '../common/arguments.js'
+import {
+  parseAppName,
+  parseJSONOrString,
+  type PeerAddress,
+  integerInRange,
+  collectRepeatedOption,
+} from '../common/arguments.js'
 import { type PeerClient, PeerHTTPError, type PeerRequest } from '../common/client.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/peer-command.js'
+import { type PeerCommandOptions, peerCommand, createClient, formatExamples } from '../common/peer-command.js'
 import { printJSON, printValue, warn } from '../common/output.js'
 import { createInterruptSignal, delayAbort } from '../common/shutdown.js'
 import { waitForTerminal } from '../common/stdio.js'
@@ -39,7 +45,7 @@ export function send(program: Command): void {
       integerInRange(1, 86_400),
     )
     .option('--target <peer>', 'run the task on this peer')
-    .option('--tag <tag>', 'only use peers with this tag (repeatable)', repeatable)
+    .option('--tag <tag>', 'only use peers with this tag (repeatable)', collectRepeatedOption)
     .addOption(new Option('--key <key>', 'idempotency key, used to detect duplicate tasks'))
     .option(
       '--idempotent',
@@ -65,7 +71,7 @@ export function send(program: Command): void {
     .option('--json', 'output as JSON, even if the result is a string')
     .addHelpText(
       'after',
-      examples(
+      formatExamples(
         "send :1111 apps/wordcount/counter 'to be or not to be'",
         'send :1111 apps/wordcount/counter - < book.txt',
         'send :1111 resize \'{"width":100}\' --job --timeout 5',
@@ -78,7 +84,7 @@ export function send(program: Command): void {
       const task = given === '-' ? await text(process.stdin) : given
       const request = {
         method: 'POST',
-        json: task === undefined ? null : jsonOrText(task),
+        json: task === undefined ? null : parseJSONOrString(task),
         headers: toTaskHeaders(options),
         signal: createInterruptSignal(),
       } as const

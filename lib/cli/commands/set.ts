@@ -1,19 +1,25 @@
 import { type Command, Option } from 'commander'
-import { jsonOrText, type PeerAddress, integerInRange } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
+import { parseJSONOrString, type PeerAddress, integerInRange } from '../common/arguments.js'
+import {
+  type PeerCommandOptions,
+  peerCommand,
+  createClient,
+  formatExamples,
+  statePath,
+} from '../common/peer-command.js'
 
 /** Adds the `set` command, which sets or deletes one of a peer's keys. */
 export function set(program: Command): void {
   peerCommand(program, 'set')
     .description("set or delete one of a peer's replicated keys")
     .argument('<key>', 'key name')
-    .argument('[value]', 'new value, parsed as JSON if valid and otherwise stored as text', jsonOrText)
+    .argument('[value]', 'new value, parsed as JSON if valid and otherwise stored as text', parseJSONOrString)
     .option('--ttl <seconds>', 'time until the key expires', integerInRange(1, 2 ** 31))
     .option('--map <name>', "write to this shared map instead of the peer's own keys")
     .addOption(new Option('--delete', 'delete the key').conflicts('ttl'))
     .addHelpText(
       'after',
-      examples(
+      formatExamples(
         'set :1111 load 0.25',
         'set :1111 lease me --ttl 60',
         'set :1111 load --delete',

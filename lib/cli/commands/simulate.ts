@@ -63,23 +63,24 @@ export function simulate(program: Command): void {
     .option('--svg <file>', 'save a chart as an SVG file; with --watch, save an animation of the run')
     .option('--json', 'output as JSON')
   for (const [name, [flags, about, parse]] of Object.entries(scenarioOptions)) {
-    const option = new Option(flags, `${about} (applies to ${scenariosWith(name)})`)
+    const option = new Option(flags, `${about} (applies to ${listScenariosWithOption(name)})`)
     command.addOption(parse === undefined ? option : option.argParser(parse))
   }
   const list = choices.map(({ name, about }) => `  ${name.padEnd(12)} ${about}`).join('\n')
   command.addHelpText('after', `\nScenarios:\n${list}`)
   command.action(async (scenario: string | undefined, options: Options) => {
     if (scenario === undefined) {
-      if (options.watch) command.error(`error: --watch needs a scenario: ${scenariosWith('watch')}`)
+      if (options.watch) command.error(`error: --watch needs a scenario: ${listScenariosWithOption('watch')}`)
       command.outputHelp()
       return
     }
     const request = buildRequest(command, scenario, options)
-    process.exitCode = hasEnoughHeap(request) || !canIncreaseHeap() ? await runHere(request) : await runWithMoreMemory()
+    process.exitCode =
+      hasEnoughHeap(request) || !canIncreaseHeap() ? await runInThisProcess(request) : await respawnWithMaxHeap()
   })
 }
 
-async function runHere(request: Request): Promise<number> {
+async function runInThisProcess(request: Request): Promise<number> {
   if (request.play !== undefined && process.stderr.isTTY)
     process.stderr.write('Recording the run before playing it. Press Ctrl-C to cancel.\n')
   const succeeded = await run(request, {
@@ -100,7 +101,7 @@ function canIncreaseHeap(): boolean {
 }
 
 /** Reruns the command in a child process with the maximum heap size. Returns its exit code. */
-async function runWithMoreMemory(): Promise<number> {
+async function respawnWithMaxHeap(): Promise<number> {
   const flags = [`--max-old-space-size=${maxHeapMiB}`, '--max-semi-space-size=64']
   const args = [...process.execArgv, ...flags, ...process.argv.slice(1)]
   const child = spawn(process.execPath, args, { stdio: 'inherit', env: { ...process.env, [respawnedEnvVar]: '1' } })
@@ -113,7 +114,7 @@ function buildRequest(command: Command, scenario: string, options: Options): Req
   const known = choices.find(({ name }) => name === scenario)?.options ?? []
   for (const name of Object.keys(options)) {
     if (!(name in scenarioOptions) || known.includes(name)) continue
-    command.error(`error: ${scenario} has no option '--${name}'; it applies to ${scenariosWith(name)}`)
+    command.error(`error: ${scenario} has no option '--${name}'; it applies to ${listScenariosWithOption(name)}`)
   }
   if (options.watch && options.json) command.error('error: --watch cannot be combined with --json')
   const settings = {
@@ -142,7 +143,7 @@ const play: Request['play'] = async (film) => {
 }
 
 /** Returns a comma-separated list of the scenarios that support an option. */
-function scenariosWith(option: string): string {
+function listScenariosWithOption(option: string): string {
   return choices.flatMap(({ name, options }) => (options.includes(option) ? name : [])).join(', ')
 }
 

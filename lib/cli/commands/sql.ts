@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { examples } from '../common/peer-command.js'
+import { formatExamples } from '../common/peer-command.js'
 import { print } from '../common/output.js'
 
 /**
@@ -11,7 +11,7 @@ export function sql(program: Command): void {
     .command('sql')
     .description('print the SQL to create or upgrade a PostgreSQL queue, for use in your own migrations')
     .argument('[name]', 'queue name', 'telepathine')
-    .addHelpText('after', examples('sql app > create-queue.sql'))
+    .addHelpText('after', formatExamples('sql app > create-queue.sql'))
     .action(async (name: string) => {
       const [{ parseQueueOptions }, { schemaSql }] = await Promise.all([
         import('../../queue/queue.js'),

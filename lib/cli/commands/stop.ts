@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { parseAppName, type PeerAddress, integerInRange } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, examples } from '../common/peer-command.js'
+import { type PeerCommandOptions, peerCommand, formatExamples } from '../common/peer-command.js'
 import { printJSON, Progress, warn } from '../common/output.js'
 import { waitForRollout, createRolloutClient, printRolloutSummary } from '../common/rollout.js'
 import { createInterruptSignal } from '../common/shutdown.js'
@@ -12,7 +12,7 @@ export function stop(program: Command): void {
     .argument('<app>', 'app path (apps/<folder>/<worker>)')
     .option('--timeout <seconds>', 'how long to wait for all peers', integerInRange(1, 86_400), 60)
     .option('--json', 'output as JSON')
-    .addHelpText('after', examples('stop :1111 apps/wordcount/counter'))
+    .addHelpText('after', formatExamples('stop :1111 apps/wordcount/counter'))
     .action(
       async (
         address: PeerAddress,

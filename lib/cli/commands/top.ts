@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, examples } from '../common/peer-command.js'
+import { type PeerCommandOptions, peerCommand, formatExamples } from '../common/peer-command.js'
 import { createInterruptSignal } from '../common/shutdown.js'
 
 interface TopOptions extends PeerCommandOptions {
@@ -18,7 +18,7 @@ export function top(program: Command): void {
       '\nPress q or Ctrl-C to quit, and Space to pause. Scroll the peer list with the\n' +
         'arrow keys, Page Up and Page Down.',
     )
-    .addHelpText('after', examples('top :1111', 'top :1111 --once', 'top :1111 --json'))
+    .addHelpText('after', formatExamples('top :1111', 'top :1111 --once', 'top :1111 --json'))
     .action(async (address: PeerAddress, options: TopOptions) => {
       const { LiveView, showOnce } = await import('../top/view.js')
       const { stdin, stdout } = process

@@ -27,12 +27,12 @@ export function parsePeerAddress(text: string): PeerAddress {
 
 /** Parses a peer's address with an optional route prefix, such as `host:port/cluster`. */
 export function parseAddressWithPath(text: string): PeerAddress {
-  const [, address = '', path = ''] = /^([^/]*)(.*?)\/?$/.exec(text) ?? []
-  return { ...parsePeerAddress(address), ...(path !== '' && { path }) }
+  const [, hostAndPort = '', path = ''] = /^([^/]*)(.*?)\/?$/.exec(text) ?? []
+  return { ...parsePeerAddress(hostAndPort), ...(path !== '' && { path }) }
 }
 
 /** Parses a string as JSON, or returns it unchanged if it isn't valid JSON. */
-export function jsonOrText(text: string): unknown {
+export function parseJSONOrString(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
@@ -50,7 +50,7 @@ export function integerInRange(min: number, max: number): (text: string) => numb
 }
 
 /** Collects the values of an option that can be repeated. */
-export function repeatable(text: string, previous: readonly string[] | undefined): readonly string[] {
+export function collectRepeatedOption(text: string, previous: readonly string[] | undefined): readonly string[] {
   return [...(previous ?? []), text]
 }
 

@@ -30,7 +30,7 @@ export class PeerHTTPError extends Error {
 /** Maximum size of a non-streaming response. */
 const maxResponseBytes = 256 << 20
 /** Bodies larger than this are only sent after the peer has accepted the headers (`Expect: 100-continue`). */
-const expectContinueBytes = 64 << 10
+const expectContinueAboveBytes = 64 << 10
 /** Maximum length of a line in a streaming response. */
 const maxLineLength = 64 << 20
 
@@ -73,8 +73,8 @@ export class PeerClient {
     path: string,
     sent: PeerRequest = {},
   ): Promise<{ status: number | undefined; value: unknown }> {
-    const response = await this.#open(path, sent)
-    const text = await this.#read(response, sent.signal)
+    const response = await this.#sendRequest(path, sent)
+    const text = await this.#readResponse(response, sent.signal)
     return { status: response.statusCode, value: text === '' ? undefined : JSON.parse(text) }
   }
 
@@ -82,7 +82,7 @@ export class PeerClient {
   async *stream(path: string, options: PeerRequest = {}): AsyncGenerator<StreamMessage, void, undefined> {
     const headers = { ...options.headers, accept: 'application/x-ndjson' }
     let rest = ''
-    const response = await this.#open(path, { ...options, headers })
+    const response = await this.#sendRequest(path, { ...options, headers })
     response.setTimeout(0)
     try {
       for await (const chunk of response.setEncoding('utf8') as AsyncIterable<string>) {
@@ -98,11 +98,11 @@ export class PeerClient {
     }
   }
 
-  async #open(path: string, options: PeerRequest): Promise<IncomingMessage> {
+  async #sendRequest(path: string, options: PeerRequest): Promise<IncomingMessage> {
     const { json, upload, signal } = options
     const body = json === undefined ? undefined : Buffer.from(JSON.stringify(json))
     // With `Expect: 100-continue`, the peer can reject a large request before its body is sent.
-    const isLarge = (upload?.bytes ?? body?.length ?? 0) > expectContinueBytes
+    const isLarge = (upload?.bytes ?? body?.length ?? 0) > expectContinueAboveBytes
     const { host, port, path: root = '' } = this.#address
     const idleTimeoutMs = upload ? this.#uploadIdleTimeoutMs : this.#idleTimeoutMs
     // Load `node:http` lazily, because `--help` doesn't need it.
@@ -143,10 +143,10 @@ export class PeerClient {
     }
     const { statusCode = 0 } = response
     if (statusCode < 300) return response
-    throw this.#statusError(statusCode, await this.#read(response, signal))
+    throw this.#statusError(statusCode, await this.#readResponse(response, signal))
   }
 
-  async #read(response: IncomingMessage, signal: AbortSignal | undefined): Promise<string> {
+  async #readResponse(response: IncomingMessage, signal: AbortSignal | undefined): Promise<string> {
     try {
       return await readBody(response)
     } catch (error) {

@@ -12,14 +12,14 @@ type IgnoreRule = { readonly options: readonly string[] } &
     | { readonly when: string; readonly applies: (values: OptionValues, args: readonly string[]) => boolean }
   )
 
-const jobActions = ['--job', '--retry', '--discard', '--outcome']
-const queueChanges = ['--pause', '--resume', '--per-second']
+const jobActionOptions = ['--job', '--retry', '--discard', '--outcome']
+const queueControlOptions = ['--pause', '--resume', '--per-second']
 
 /**
  * The rules for each command. If several rules match an option, the warning uses the first. The list omits combinations
  * that are errors, and options that are redundant but still honored, such as `send --stream --json`.
  */
-const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
+const ignoreRulesByCommand: Readonly<Record<string, readonly IgnoreRule[]>> = {
   // `--private` without `--token` is left to the library, because it depends on the address that the peer binds to.
   peer: [
     { options: ['--deploy-key', '--app-env'], with: ['--no-apps'] },
@@ -41,18 +41,18 @@ const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
     { options: ['--wait-timeout'], without: '--wait' },
   ],
   queue: [
-    ...firstWins(jobActions),
-    { options: [...queueChanges, '--state', '--order', '--from'], with: jobActions },
-    { options: ['--state', '--order', '--from'], with: queueChanges },
-    { options: ['--overview'], with: jobActions },
+    ...exclusiveActionRules(jobActionOptions),
+    { options: [...queueControlOptions, '--state', '--order', '--from'], with: jobActionOptions },
+    { options: ['--state', '--order', '--from'], with: queueControlOptions },
+    { options: ['--overview'], with: jobActionOptions },
     { options: ['--overview'], when: 'with a job name', applies: (_, [, name]) => name !== undefined },
     { options: ['--overview'], without: '--json' },
     { options: ['--order'], when: 'without a job name', applies: (_, [, name]) => name === undefined },
     { options: ['--order'], when: 'when listing finished jobs', applies: ({ state }) => state === 'finished' },
-    { options: ['--json'], with: ['--retry', '--discard', ...queueChanges] },
+    { options: ['--json'], with: ['--retry', '--discard', ...queueControlOptions] },
   ],
   schedules: [
-    ...firstWins(['--run', '--pause', '--resume', '--remove']),
+    ...exclusiveActionRules(['--run', '--pause', '--resume', '--remove']),
     { options: ['--json'], with: ['--run', '--pause', '--resume', '--remove'] },
   ],
   entities: [{ options: ['--json'], with: ['--delete'] }],
@@ -67,12 +67,12 @@ const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
 }
 
 /** Suggestions to append to the warning about an ignored option, keyed by command and option. */
-const hints: Readonly<Record<string, string>> = {
+const ignoredOptionHints: Readonly<Record<string, string>> = {
   'send --timeout': '; to limit the wait for a result, use --wait with --wait-timeout',
 }
 
 /** Builds the rules for mutually exclusive actions, of which a command only performs the first in the list. */
-function firstWins(actions: readonly string[]): IgnoreRule[] {
+function exclusiveActionRules(actions: readonly string[]): IgnoreRule[] {
   return actions.map((action, i) => ({ options: actions.slice(i + 1), with: [action] }))
 }
 
@@ -83,27 +83,28 @@ function firstWins(actions: readonly string[]): IgnoreRule[] {
 export function warnAboutIgnoredOptions(command: Command): void {
   const { config } = command.opts<{ config?: string }>()
   const ignored = new Set<string>()
-  for (const rule of rules[command.name()] ?? []) {
+  for (const rule of ignoreRulesByCommand[command.name()] ?? []) {
     // An option that is itself ignored doesn't override another.
-    const cause = 'with' in rule ? rule.with.find((flag) => sourceOf(command, flag) && !ignored.has(flag)) : undefined
+    const cause =
+      'with' in rule ? rule.with.find((flag) => getOptionSource(command, flag) && !ignored.has(flag)) : undefined
     const when = cause === undefined ? describeCondition(command, rule) : `with ${cause}`
     if (when === undefined) continue
     for (const flag of rule.options) {
-      const source = sourceOf(command, flag)
+      const source = getOptionSource(command, flag)
       if (source === undefined || ignored.has(flag)) continue
       ignored.add(flag)
       // Don't warn about environment variables, or about a config file option that is overridden elsewhere, because a
       // whole fleet may share those.
-      const isInFile = source === config && (cause === undefined || sourceOf(command, cause) === config)
+      const isInFile = source === config && (cause === undefined || getOptionSource(command, cause) === config)
       if (source !== 'cli' && !isInFile) continue
-      const remedy = hints[`${command.name()} ${flag}`] ?? ''
+      const remedy = ignoredOptionHints[`${command.name()} ${flag}`] ?? ''
       warn(`${isInFile ? `${config}: ` : ''}option ${flag} has no effect ${when}${remedy}`)
     }
   }
 }
 
 function describeCondition(command: Command, rule: IgnoreRule): string | undefined {
-  if ('without' in rule) return sourceOf(command, rule.without) ? undefined : `without ${rule.without}`
+  if ('without' in rule) return getOptionSource(command, rule.without) ? undefined : `without ${rule.without}`
   return 'applies' in rule && rule.applies(command.opts(), command.args) ? rule.when : undefined
 }
 
@@ -111,7 +112,7 @@ function describeCondition(command: Command, rule: IgnoreRule): string | undefin
  * Returns where an option was set: `cli`, `implied`, or the name of a variable or file. Returns undefined if it wasn't
  * set.
  */
-function sourceOf(command: Command, flag: string): string | undefined {
+function getOptionSource(command: Command, flag: string): string | undefined {
   const option = command.options.find(({ long }) => long === flag)
   if (option === undefined) return undefined
   const name = option.attributeName()

@@ -2,7 +2,7 @@
 import { escapeControlsInLines } from '../../common/escapes.js'
 import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { QueueInfo, QueueOverview } from '../../work/index.js'
-import { sanitize, print, printTable, shortAge, warn } from './output.js'
+import { sanitize, print, printTable, formatShortAge, warn } from './output.js'
 
 /** Job counts for one job name. The overview fields are optional because releases up to 1.3.0 don't send them. */
 export type QueueSummary = QueueInfo & Partial<QueueOverview>
@@ -23,7 +23,7 @@ export function printQueues(queues: readonly QueueSummary[]): void {
         (state) => `${queue[state] ?? '?'}${atLeast.includes(state) ? '+' : ''}`,
       ),
       ...(isAnyUnreadable ? [String(unreadable)] : []),
-      oldestDueAt === undefined ? (waiting > 0 ? '?' : '-') : shortAge(now - oldestDueAt),
+      oldestDueAt === undefined ? (waiting > 0 ? '?' : '-') : formatShortAge(now - oldestDueAt),
       formatWorkers(queue),
       ...(isAnyLimited
         ? [[isPaused && 'paused', perSecond && `${perSecond}/s`].filter(Boolean).join(', ') || '-']
@@ -40,17 +40,17 @@ function formatWorkers({ workers }: QueueSummary): string {
   return workers.slice(0, maxListedWorkers).join() + more || 'none'
 }
 
-export function printPage({ jobs, next }: JobPage): void {
+export function printJobPage({ jobs, next }: JobPage): void {
   const now = Date.now()
   const rows = jobs.map(({ token, enqueuedAt, from, key = '-', dueAt, progress }) => {
-    const detail = dueAt === undefined ? (JSON.stringify(progress) ?? '-') : `due in ${shortAge(dueAt - now)}`
+    const detail = dueAt === undefined ? (JSON.stringify(progress) ?? '-') : `due in ${formatShortAge(dueAt - now)}`
     return [token, formatAge(enqueuedAt, now), from, key, detail]
   })
   printTable(['TOKEN', 'AGE', 'FROM', 'KEY', 'PROGRESS'], rows)
   if (next !== undefined) print(sanitize(`more: --from ${next}`))
 }
 
-export function printFinished({ jobs, next, among }: FinishedRows): void {
+export function printFinishedJobs({ jobs, next, among }: FinishedRows): void {
   const now = Date.now()
   const rows = jobs.map((job) => {
     const { token, finishedAt = 0, state, attempts = '-', worker = '-', result } = job
@@ -69,7 +69,7 @@ export function printFinished({ jobs, next, among }: FinishedRows): void {
 }
 
 /** Prints dead letters. Only the table goes to stdout, because scripts read the tokens from it. */
-export function printDead(letters: readonly JobRow[]): void {
+export function printDeadLetters(letters: readonly JobRow[]): void {
   const now = Date.now()
   const rows = letters.map((job) => {
     return [
@@ -130,5 +130,5 @@ function formatStack({ error }: Partial<JobRow>): string | undefined {
 
 /** Formats a job's age. A timestamp of 0 means that the job was written by a later release and can't be read. */
 function formatAge(enqueuedAt: number, now: number): string {
-  return enqueuedAt === 0 ? '?' : shortAge(now - enqueuedAt)
+  return enqueuedAt === 0 ? '?' : formatShortAge(now - enqueuedAt)
 }

@@ -69,7 +69,7 @@ export function sanitize(text: string, { keepLines = false } = {}): string {
 }
 
 /** Formats a duration, such as `3s`, `12m`, `5h` or `2d`. */
-export function shortAge(ms: number): string {
+export function formatShortAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds}s`
   if (seconds < 3_600) return `${Math.floor(seconds / 60)}m`

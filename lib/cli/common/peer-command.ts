@@ -19,7 +19,7 @@ export function peerCommand(program: Command, name: string): Command {
   return program
     .command(name)
     .argument('<host:port>', 'address of any peer that serves the HTTP API', parseAddressWithPath)
-    .addOption(new Option('--token <token>', 'access token').env('TELEPATHINE_TOKEN').argParser(trimmed))
+    .addOption(new Option('--token <token>', 'access token').env('TELEPATHINE_TOKEN').argParser(trimWhitespace))
     .option(
       '--answer-timeout <seconds>',
       'how long to wait for an unresponsive peer',
@@ -29,7 +29,7 @@ export function peerCommand(program: Command, name: string): Command {
 }
 
 /** Removes surrounding whitespace, which env files often leave after a value. */
-function trimmed(text: string): string {
+function trimWhitespace(text: string): string {
   return text.trim()
 }
 
@@ -40,7 +40,7 @@ export function createClient(address: PeerAddress, options: PeerCommandOptions):
 }
 
 /** Formats usage examples for the end of the `--help` text. */
-export function examples(...lines: readonly string[]): string {
+export function formatExamples(...lines: readonly string[]): string {
   return `\nExamples:\n${lines.map((line) => `  telepathine ${line}`).join('\n')}`
 }
 

@@ -8,10 +8,10 @@ import { sanitize, print, type Progress } from './output.js'
 
 const pollIntervalMs = 150
 /** Time allowed for a start or stop request to reach all peers. */
-const settleMs = 1_000
+const requestPropagationMs = 1_000
 /** Time allowed for the final poll, which starts just after the timeout. */
 const lastPollTimeoutMs = 1_000
-const hint = 'the peers will continue without this command'
+const continuationHint = 'the peers will continue without this command'
 
 /** Final status of an app on one peer. */
 export interface PeerOutcome {
@@ -66,7 +66,7 @@ export async function waitForRollout(
       progress.clear()
       if (!signal.aborted) throw cause
       const why = timeoutSignal.aborted ? `${timedOut}: ${client.name} is not responding` : 'interrupted'
-      throw new Error(`${why}; ${hint}`, { cause })
+      throw new Error(`${why}; ${continuationHint}`, { cause })
     })) as AppInfo
     if (info.want.order !== order)
       throw new Error(`another start or stop request for ${app} has replaced this one: ${info.want.order}`)
@@ -79,7 +79,7 @@ export async function waitForRollout(
       wanted,
     )
     progress.show(`${app}: ${settled.length} of ${targets.length} peers${rest}`)
-    const isPastSettleTime = Date.now() - startedAt > settleMs
+    const isPastSettleTime = Date.now() - startedAt > requestPropagationMs
     const isDone =
       settled.length === targets.length && (isPastSettleTime || settled.every(([, status]) => status?.state === wanted))
     if (isDone && (targets.length > 0 || isPastSettleTime)) {
@@ -92,7 +92,7 @@ export async function waitForRollout(
       const late = statuses
         .filter(([, status]) => status?.order !== order || !isSettled(status.state, wanted))
         .map(([peer]) => peer)
-      throw new Error(`${timedOut} on ${late.join(', ')}; ${hint}`)
+      throw new Error(`${timedOut} on ${late.join(', ')}; ${continuationHint}`)
     }
     await sleep(pollIntervalMs)
   }

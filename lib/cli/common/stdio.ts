@@ -21,8 +21,8 @@ const maxStreamBacklogBytes = 16 << 20
 /** How long an exiting server waits for its log to be read. */
 const logFlushTimeoutMs = 3_000
 
-let role: OutputRole = 'result'
-let hasWarned = false
+let outputRole: OutputRole = 'result'
+let hasWarnedAboutOutput = false
 
 /**
  * Handles write errors on stdout and stderr. Node.js keeps both open after an error, so output resumes once a full disk
@@ -31,21 +31,21 @@ let hasWarned = false
 export function handleOutputErrors(): void {
   process.stderr.on('error', () => undefined)
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-    if (role === 'log') return warnAboutLostOutput(message)
+    if (outputRole === 'log') return warnAboutLostOutput(message)
     // EPIPE is not a failure. It means that the reader has all it needs, as with `| head`.
     if (code !== 'EPIPE') {
       warnAboutLostOutput(message)
       process.exitCode = 1
     }
-    if (role === 'result') process.exit()
+    if (outputRole === 'result') process.exit()
   })
   if (fstatSync(1).isFile()) process.stdout._write = writeFully
 }
 
 /** Sets the role of stdout, so that the command keeps running if a write fails. */
-export function useOutputAs(wanted: 'report' | 'log'): void {
-  role = wanted
-  if (role === 'log') for (const stream of [process.stdout, process.stderr]) limitBacklog(stream)
+export function setOutputRole(wanted: 'report' | 'log'): void {
+  outputRole = wanted
+  if (outputRole === 'log') for (const stream of [process.stdout, process.stderr]) limitBacklog(stream)
 }
 
 /** Waits until pending output is written. A stalled log reader can only delay a server's exit, not prevent it. */
@@ -53,7 +53,7 @@ export function flushOutput(): Promise<unknown> {
   const writes = [process.stdout, process.stderr].map((stream) => new Promise((done) => stream.write('', done)))
   return new Promise((done) => {
     void Promise.all(writes).then(done)
-    if (role === 'log') setTimeout(done, logFlushTimeoutMs).unref()
+    if (outputRole === 'log') setTimeout(done, logFlushTimeoutMs).unref()
   })
 }
 
@@ -79,7 +79,7 @@ export async function waitForTerminal(signal: AbortSignal): Promise<void> {
  * nothing for servers.
  */
 export function abandonOutput(): void {
-  if (role === 'log') return
+  if (outputRole === 'log') return
   if (process.stdout.writableLength > 0)
     warnAboutLostOutput('its reader is too slow, so the remaining output is dropped')
   process.exitCode = 1
@@ -130,7 +130,7 @@ function limitBacklog(stream: NodeJS.WriteStream): void {
 }
 
 function warnAboutLostOutput(reason: string): void {
-  if (hasWarned) return
-  hasWarned = true
-  warn(`cannot write to stdout: ${reason}${role === 'log' ? '; log lines are dropped' : ''}`)
+  if (hasWarnedAboutOutput) return
+  hasWarnedAboutOutput = true
+  warn(`cannot write to stdout: ${reason}${outputRole === 'log' ? '; log lines are dropped' : ''}`)
 }

@@ -31,11 +31,11 @@ export class PeerProcess {
       if (report.what === 'started') ({ name: this.#name, port: this.#port } = report)
       if (this.#listener) return this.#listener(report)
       this.#reports.push(report)
-      this.#wake()
+      this.#wakeWaiters()
     })
-    this.#child.on('exit', () => this.#wake())
+    this.#child.on('exit', () => this.#wakeWaiters())
     // If a send fails, the wait for the expected report times out.
-    this.#child.on('error', () => this.#wake())
+    this.#child.on('error', () => this.#wakeWaiters())
   }
 
   /** The peer's name, which is empty until it has started. */
@@ -56,8 +56,8 @@ export class PeerProcess {
   }
 
   /** Sends a command to the peer. */
-  send(send: DemoCommand): void {
-    if (this.#child.connected) this.#child.send(send)
+  send(command: DemoCommand): void {
+    if (this.#child.connected) this.#child.send(command)
   }
 
   /**
@@ -94,7 +94,7 @@ export class PeerProcess {
     clearTimeout(timer)
   }
 
-  #wake(): void {
+  #wakeWaiters(): void {
     const waiting = [...this.#waiters]
     this.#waiters.clear()
     for (const wake of waiting) wake()

@@ -11,7 +11,7 @@ function report(event: ReportPayload): void {
   if (process.connected) process.send?.({ at: now(), ...event }, undefined, {}, () => undefined)
 }
 
-async function start(port: number, seeds: readonly string[]): Promise<void> {
+async function startPeer(port: number, seeds: readonly string[]): Promise<void> {
   const self = new Telepathine(port, [...seeds])
   peer = self
   counter = new PrimeCounter(self)
@@ -30,13 +30,13 @@ async function start(port: number, seeds: readonly string[]): Promise<void> {
 }
 
 async function handleCommand(order: DemoCommand): Promise<void> {
-  if (order.do === 'start') return start(order.port, order.seeds)
+  if (order.do === 'start') return startPeer(order.port, order.seeds)
   report({ what: 'did', order: order.do })
   if (order.do === 'set') peer?.set(order.key, order.value, order.expiresAt)
   else if (order.do === 'delete') peer?.delete(order.key)
   else if (order.do === 'say') peer?.say(order.event, order.data)
   else if (order.do === 'serve') counter?.serve()
-  else if (order.do === 'hold') counter?.holdAfter(order.afterCalls, () => report({ what: 'holding' }))
+  else if (order.do === 'hold') counter?.hangAfter(order.afterCalls, () => report({ what: 'holding' }))
   else if (order.do === 'count') {
     if (counter) report({ what: 'counted', tally: await counter.count(order.below, order.calls, order.workers) })
   } else {

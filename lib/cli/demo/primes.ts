@@ -14,7 +14,7 @@ interface Primes {
 export class PrimeCounter {
   readonly #peer: Telepathine<Primes>
   readonly #work: Dispatcher<Primes>
-  #hold: { calls: number; readonly onHeld: () => void } | undefined
+  #hangTrigger: { calls: number; readonly onHeld: () => void } | undefined
 
   constructor(peer: Telepathine) {
     this.#peer = peer
@@ -24,8 +24,8 @@ export class PrimeCounter {
   /** Makes this peer a worker. */
   serve(): void {
     this.#work.serve('primes', async ({ from, to }, { attempt }) => {
-      if (this.#hold !== undefined && this.#hold.calls-- <= 0) {
-        this.#hold.onHeld()
+      if (this.#hangTrigger !== undefined && this.#hangTrigger.calls-- <= 0) {
+        this.#hangTrigger.onHeld()
         await new Promise(() => undefined)
       }
       let primes = 0
@@ -38,8 +38,8 @@ export class PrimeCounter {
    * Handles `calls` more calls and then lets all later ones hang, so that killing the process is sure to interrupt a
    * call.
    */
-  holdAfter(calls: number, onHeld: () => void): void {
-    this.#hold = { calls, onHeld }
+  hangAfter(calls: number, onHeld: () => void): void {
+    this.#hangTrigger = { calls, onHeld }
   }
 
   /**

@@ -5,11 +5,11 @@ import type { WriteStream } from 'node:tty'
  */
 export class Screen {
   readonly #out: Pick<WriteStream, 'write' | 'isTTY'>
-  readonly #colours: boolean
+  readonly #hasColors: boolean
 
   constructor(out: Pick<WriteStream, 'write' | 'isTTY'>, env: NodeJS.ProcessEnv = process.env) {
     this.#out = out
-    this.#colours = out.isTTY && !env['NO_COLOR']
+    this.#hasColors = out.isTTY && !env['NO_COLOR']
   }
 
   /** Prints a line. */
@@ -29,6 +29,6 @@ export class Screen {
   }
 
   #colorize(colour: number, text: string): string {
-    return this.#colours ? `\u001b[${colour}m${text}\u001b[0m` : text
+    return this.#hasColors ? `\u001b[${colour}m${text}\u001b[0m` : text
   }
 }

@@ -13,7 +13,7 @@ const startTimeoutMs = 30_000
 const countTimeoutMs = 15_000
 const stepTimeoutMs = 5_000
 /** TTL of the key that demonstrates expiry, in milliseconds. */
-const leaseMs = 700
+const expiringKeyTtlMs = 700
 /** The workload that peer 1 distributes across the other peers. */
 const countCommand = {
   do: 'count',
@@ -30,12 +30,12 @@ const callsBeforeKill = 10
 export async function runDemo(cluster: DemoCluster, screen: Screen, stay: boolean): Promise<void> {
   const machine = `${hostname()} (${platform()}, ${cpus().length} cores)`
   screen.line(`telepathine demo: ${peerCount} processes on ${machine}, one cluster\n`)
-  await start(cluster, screen)
-  await set(cluster, screen)
-  await say(cluster, screen)
-  await expire(cluster, screen)
-  await remove(cluster, screen)
-  const primes = await call(cluster, screen)
+  await startCluster(cluster, screen)
+  await demoSet(cluster, screen)
+  await demoSay(cluster, screen)
+  await demoExpiry(cluster, screen)
+  await demoDelete(cluster, screen)
+  const primes = await demoCalls(cluster, screen)
   const victim = cluster.peers[peerCount - 1] as PeerProcess
   await killDuringCalls(cluster, screen, victim, primes)
   await restartPeer(cluster, screen, victim)
@@ -51,7 +51,7 @@ function demoCommandLine(): string {
   return process.env['npm_lifecycle_event'] === 'start' ? 'npm start --' : 'npx telepathine demo'
 }
 
-async function start(cluster: DemoCluster, screen: Screen): Promise<void> {
+async function startCluster(cluster: DemoCluster, screen: Screen): Promise<void> {
   const startedAt = now()
   for (let i = 0; i < peerCount; i++) cluster.launch()
   const [first, ...others] = cluster.peers as [PeerProcess, ...PeerProcess[]]
@@ -68,12 +68,18 @@ async function start(cluster: DemoCluster, screen: Screen): Promise<void> {
   const up = latestTime(started)
   screen.step(up - startedAt, 'start', `${peerCount} peers, each given only the address of peer 1`)
   for (const peer of cluster.peers) screen.detail(`peer ${peer.number} is ${peer.name}, process ${peer.pid}`)
-  const met = await waitForAll(cluster.peers, `${peerCount - 1} others are known`, knowsAll, startedAt, stepTimeoutMs)
+  const met = await waitForAll(
+    cluster.peers,
+    `${peerCount - 1} others are known`,
+    reportsAllPeersLive,
+    startedAt,
+    stepTimeoutMs,
+  )
   const ms = Math.max(0, latestTime(met) - up)
   screen.step(ms, 'meet', `every peer knows the ${peerCount - 1} others, timed from the last peer's start`)
 }
 
-async function set(cluster: DemoCluster, screen: Screen): Promise<void> {
+async function demoSet(cluster: DemoCluster, screen: Screen): Promise<void> {
   const [first, second] = cluster.peers as [PeerProcess, PeerProcess]
   const machine = { host: hostname(), cores: cpus().length, load: loadavg()[0], freeMB: Math.round(freemem() / 1e6) }
   const facts: DemoCommand = { do: 'set', key: 'machine', value: machine }
@@ -84,7 +90,7 @@ async function set(cluster: DemoCluster, screen: Screen): Promise<void> {
   await showPropagation(cluster, screen, second, text, `sets readme = the ${size} bytes of README.md`)
 }
 
-async function say(cluster: DemoCluster, screen: Screen): Promise<void> {
+async function demoSay(cluster: DemoCluster, screen: Screen): Promise<void> {
   const [, , third] = cluster.peers as [PeerProcess, PeerProcess, PeerProcess]
   const data = { memoryMB: Math.round(process.memoryUsage.rss() / 1e6), upMS: Math.round(process.uptime() * 1_000) }
   await showPropagation(
@@ -96,31 +102,35 @@ async function say(cluster: DemoCluster, screen: Screen): Promise<void> {
   )
 }
 
-async function expire(cluster: DemoCluster, screen: Screen): Promise<void> {
+async function demoExpiry(cluster: DemoCluster, screen: Screen): Promise<void> {
   const [, , , fourth] = cluster.peers as [PeerProcess, PeerProcess, PeerProcess, PeerProcess]
   const startedAt = now()
-  const expiresAt = Date.now() + leaseMs
+  const expiresAt = Date.now() + expiringKeyTtlMs
   fourth.send({ do: 'set', key: 'lease', value: fourth.pid, expiresAt })
   await waitForAll(
-    othersThan(cluster, fourth),
+    peersExcept(cluster, fourth),
     'lease is known',
     matchKeyReport('set', fourth, 'lease'),
     startedAt,
     stepTimeoutMs,
   )
   const ended = matchKeyReport('expired', fourth, 'lease')
-  const gone = await waitForAll(cluster.peers, 'lease has expired', ended, startedAt, leaseMs + stepTimeoutMs)
+  const gone = await waitForAll(cluster.peers, 'lease has expired', ended, startedAt, expiringKeyTtlMs + stepTimeoutMs)
   const all = formatPeerNumbers(cluster.peers)
-  screen.step(latestTime(gone) - startedAt, 'expire', `peer 4 set lease for ${leaseMs} ms; expiry seen by ${all}`)
+  screen.step(
+    latestTime(gone) - startedAt,
+    'expire',
+    `peer 4 set lease for ${expiringKeyTtlMs} ms; expiry seen by ${all}`,
+  )
 }
 
-async function remove(cluster: DemoCluster, screen: Screen): Promise<void> {
+async function demoDelete(cluster: DemoCluster, screen: Screen): Promise<void> {
   const [first] = cluster.peers as [PeerProcess]
   await showPropagation(cluster, screen, first, { do: 'delete', key: 'machine' }, 'deletes machine')
 }
 
 /** Distributes calls across the workers. Returns the number of primes that they found. */
-async function call(cluster: DemoCluster, screen: Screen): Promise<number> {
+async function demoCalls(cluster: DemoCluster, screen: Screen): Promise<number> {
   const [caller, ...workers] = cluster.peers as [PeerProcess, ...PeerProcess[]]
   const startedAt = now()
   for (const worker of workers) worker.send({ do: 'serve' })
@@ -144,7 +154,7 @@ async function killDuringCalls(
   primes: number,
 ): Promise<void> {
   const [caller, ...workers] = cluster.peers as [PeerProcess, ...PeerProcess[]]
-  const survivors = othersThan(cluster, victim)
+  const survivors = peersExcept(cluster, victim)
   const startedAt = now()
   victim.send({ do: 'hold', afterCalls: callsBeforeKill })
   await waitForAll([victim], 'is ready', (report) => report.what === 'did' && report.order === 'hold', 0, stepTimeoutMs)
@@ -186,7 +196,7 @@ function printResponseCounts(screen: Screen, workers: readonly PeerProcess[], { 
 }
 
 async function restartPeer(cluster: DemoCluster, screen: Screen, victim: PeerProcess): Promise<void> {
-  const survivors = othersThan(cluster, victim)
+  const survivors = peersExcept(cluster, victim)
   const [first] = cluster.peers as [PeerProcess]
   const startedAt = now()
   const restarted = cluster.launch(victim)
@@ -203,7 +213,7 @@ async function restartPeer(cluster: DemoCluster, screen: Screen, victim: PeerPro
   const caughtUp = await waitForAll([restarted], 'readme is known again', readme, startedAt, stepTimeoutMs)
   const welcome = (report: Report) => report.what === 'live' && report.peers.includes(restarted.name)
   const back = await waitForAll(survivors, `peer ${restarted.number} is back`, welcome, startedAt, stepTimeoutMs)
-  await waitForAll([restarted], `${peerCount - 1} others are known`, knowsAll, startedAt, stepTimeoutMs)
+  await waitForAll([restarted], `${peerCount - 1} others are known`, reportsAllPeersLive, startedAt, stepTimeoutMs)
   const what = `peer ${restarted.number} is back as process ${restarted.pid}`
   screen.step(Math.max(0, latestTime(back) - up), 'return', `${what}; seen by ${formatPeerNumbers(survivors)}`)
   screen.step(Math.max(0, latestTime(caughtUp) - up), 'catch up', 'it has recovered readme, which peer 2 set earlier')
@@ -238,7 +248,7 @@ async function showPropagation(
   order: DemoCommand,
   text: string,
 ): Promise<void> {
-  const others = othersThan(cluster, peer)
+  const others = peersExcept(cluster, peer)
   const sentAt = now()
   peer.send(order)
   const [did] = await waitForAll([peer], text, (report) => report.what === 'did', sentAt, stepTimeoutMs)
@@ -271,7 +281,7 @@ async function waitForAll(
   return reports.filter((report) => report !== undefined)
 }
 
-function knowsAll(report: Report): boolean {
+function reportsAllPeersLive(report: Report): boolean {
   return report.what === 'live' && report.peers.length === peerCount - 1
 }
 
@@ -287,7 +297,7 @@ function matchLostReport(peer: PeerProcess): (report: Report) => boolean {
   return (report) => report.what === 'lost' && report.peer === peer.name
 }
 
-function othersThan(cluster: DemoCluster, peer: PeerProcess): PeerProcess[] {
+function peersExcept(cluster: DemoCluster, peer: PeerProcess): PeerProcess[] {
   return cluster.peers.filter((other) => other !== peer)
 }
 

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import { integerInRange, repeatable } from '../common/arguments.js'
+import { integerInRange, collectRepeatedOption } from '../common/arguments.js'
 import { addConfigSources } from '../common/config.js'
 import { logger, suppressDuplicateLossWarnings, warn } from '../common/output.js'
 import { waitForAbort, delayAbort } from '../common/shutdown.js'
@@ -17,11 +17,15 @@ export interface JoinOptions {
 /** Adds the options with which a command joins a cluster. */
 export function addJoinOptions(command: Command): Command {
   return addConfigSources(command)
-    .option('--seed <host:port>', 'peer to join, retried until it responds (repeatable)', repeatable)
+    .option('--seed <host:port>', 'peer to join, retried until it responds (repeatable)', collectRepeatedOption)
     .option('--address <host>', 'address to advertise to other peers, or "auto" to detect it (default: 127.0.0.1)')
     .option('--port <number>', 'TCP and UDP port; 0 picks a free port', integerInRange(0, 65_535), 0)
     .option('--cluster <name>', 'cluster name; peers only connect if their cluster names match')
-    .option('--network <key>', 'network key (repeatable: the first key encrypts, and any key can decrypt)', repeatable)
+    .option(
+      '--network <key>',
+      'network key (repeatable: the first key encrypts, and any key can decrypt)',
+      collectRepeatedOption,
+    )
 }
 
 /**

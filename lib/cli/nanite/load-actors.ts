@@ -32,13 +32,14 @@ async function registerActors(dir: string, agent: Agent): Promise<void> {
   const files = await listScripts(top, 'init')
   const exported = new Map<unknown, string>()
   for (const path of await listScripts(join(top, 'actors'))) {
-    for (const value of listExports(await load(path))) if (!exported.has(value)) exported.set(value, path)
+    for (const value of listExports(await importFile(path))) if (!exported.has(value)) exported.set(value, path)
   }
-  for (const path of files) await load(path)
+  for (const path of files) await importFile(path)
   for (const [value, path] of exported) {
     if (registered.has(value)) continue
     // An anonymous default class is named after its file.
-    if (isActorClass(value)) register(new value(), /^_?default(_1)?$|^$/.test(value.name) ? stemOf(path) : undefined)
+    if (isActorClass(value))
+      register(new value(), /^_?default(_1)?$|^$/.test(value.name) ? basenameWithoutExtension(path) : undefined)
     else if (isActor(value) && !registered.has(value)) register(value)
   }
   if (agent.services.length > 0) return
@@ -64,10 +65,10 @@ async function listScripts(dir: string, what = 'actors'): Promise<string[]> {
     if (error.code === 'ENOENT' && what === 'actors') return []
     throw error
   })
-  const wanted = found.filter((name) => what === 'actors' || stemOf(name) === what)
+  const wanted = found.filter((name) => what === 'actors' || basenameWithoutExtension(name) === what)
   const names = wanted.filter((name) => scriptPattern.test(name))
-  const compiled = new Set(names.map(stemOf))
-  const skipped = wanted.filter((name) => typeScriptPattern.test(name) && !compiled.has(stemOf(name)))
+  const compiled = new Set(names.map(basenameWithoutExtension))
+  const skipped = wanted.filter((name) => typeScriptPattern.test(name) && !compiled.has(basenameWithoutExtension(name)))
   if (skipped.length > 0) {
     const remedy = 'compile each to JavaScript, or export its actors from a .js file'
     warnOnce(`TypeScript in ${dir}`, `the agent does not load ${skipped.join(', ')} in ${dir}: ${remedy}`)
@@ -75,10 +76,10 @@ async function listScripts(dir: string, what = 'actors'): Promise<string[]> {
   return names.sort().map((name) => join(dir, name))
 }
 
-function stemOf(path: string): string {
+function basenameWithoutExtension(path: string): string {
   return basename(path, extname(path))
 }
 
-async function load(path: string): Promise<Record<string, unknown>> {
+async function importFile(path: string): Promise<Record<string, unknown>> {
   return (await import(pathToFileURL(path).href)) as Record<string, unknown>
 }

@@ -3,7 +3,7 @@
  * `Nanite.request('/mock/list', 'hi', :all) {|res| p res }`. Symbols become strings, a block becomes the last argument,
  * and `p res` becomes a call. None of these forms is valid JavaScript, so JavaScript input is left unchanged.
  */
-export function fromRuby(line: string): string {
+export function rubyToJavaScript(line: string): string {
   const typed = line.replace(/^>>\s*/, '')
   if (/^\s*#(?!\w)/.test(typed)) return '\n'
   return replaceSymbols(typed).replace(/\)\s*\{\s*\|([^|]*)\|\s*(.*?)\s*\}\s*$/s, (_, names: string, body: string) => {

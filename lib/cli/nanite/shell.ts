@@ -3,7 +3,7 @@ import { inspect, type InspectOptions } from 'node:util'
 import type { Mapper } from '../../nanite/index.js'
 import { escapeControlsInLines } from '../../common/escapes.js'
 import { sanitize } from '../common/output.js'
-import { fromRuby } from './ruby.js'
+import { rubyToJavaScript } from './ruby.js'
 
 /** Input and output of a shell. */
 export interface ShellStreams {
@@ -62,7 +62,7 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
   repl.on('reset', define)
   const mutable = repl as unknown as MutableREPL
   const evaluate = mutable.eval
-  mutable.eval = (code, ...rest) => evaluate.call(repl, fromRuby(code), ...rest)
+  mutable.eval = (code, ...rest) => evaluate.call(repl, rubyToJavaScript(code), ...rest)
   const complete = mutable.completer
   mutable.completer = (line, done) => {
     const typed = /\b(?:request|push)\(\s*['"]([^'"]*)$/.exec(line)?.[1]

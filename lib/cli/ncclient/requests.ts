@@ -10,12 +10,12 @@ type ShellFunctions = Readonly<
 >
 
 /** Implements the shell's functions as requests on the `control` channel. */
-export class Requests {
+export class ControlRequests {
   readonly #agent: NCAgent
   readonly functions: ShellFunctions = {
     showconfig: { usage: 'showconfig()', run: () => this.#request('showconfig', '') },
-    reloadconfig: { usage: `reloadconfig('/path/to/config.json')`, run: (path) => this.#reload(path) },
-    reloaconfig: { usage: `reloaconfig('/path/to/config.json')`, run: (path) => this.#reload(path) },
+    reloadconfig: { usage: `reloadconfig('/path/to/config.json')`, run: (path) => this.#reloadConfig(path) },
+    reloaconfig: { usage: `reloaconfig('/path/to/config.json')`, run: (path) => this.#reloadConfig(path) },
     showchannel: { usage: `showchannel('A')`, run: (channel) => this.#request('showchannel', channel) },
     showclient: {
       usage: `showclient('A', 'uuid')`,
@@ -39,7 +39,7 @@ export class Requests {
     return Object.keys(config.channels)
   }
 
-  async #reload(path: unknown): Promise<unknown> {
+  async #reloadConfig(path: unknown): Promise<unknown> {
     if (typeof path !== 'string') throw new Error(`path must be a string, as in reloadconfig('/path/to/config.json')`)
     return this.#request('reloadconfig', await readServerConfig(path)).catch((cause: unknown) => {
       throw new Error(explainError(cause), { cause })

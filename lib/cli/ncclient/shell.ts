@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline'
 import { escapeControlsInLines } from '../../common/escapes.js'
 import { parseCall } from './call.js'
 import type { History } from './history.js'
-import type { Requests } from './requests.js'
+import type { ControlRequests } from './requests.js'
 
 const prompt = 'NC-#: '
 const dotCommands = ['.lc', '.help', '.exit']
@@ -12,7 +12,7 @@ const dotCommands = ['.lc', '.help', '.exit']
  * {@link Requests}.
  */
 export class Shell {
-  readonly #requests: Requests
+  readonly #requests: ControlRequests
   readonly #input: NodeJS.ReadableStream
   readonly #output: NodeJS.WritableStream
   readonly #errors: NodeJS.WritableStream
@@ -20,7 +20,7 @@ export class Shell {
   readonly #history: History | undefined
 
   constructor(
-    requests: Requests,
+    requests: ControlRequests,
     input: NodeJS.ReadableStream,
     output: NodeJS.WritableStream,
     errors: NodeJS.WritableStream,
@@ -66,18 +66,18 @@ export class Shell {
       const names = await this.#requests.channels().catch(() => [])
       return [names.filter((name) => name.startsWith(channel)), channel]
     }
-    const names = ['nc', ...this.#names.flatMap((name) => [`${name}(`, `nc.${name}(`]), ...dotCommands]
+    const names = ['nc', ...this.#functionNames.flatMap((name) => [`${name}(`, `nc.${name}(`]), ...dotCommands]
     return [names.filter((name) => name.startsWith(line)), line]
   }
 
-  get #names(): string[] {
+  get #functionNames(): string[] {
     return Object.keys(this.#requests.functions)
   }
 
   async #runLine(line: string): Promise<boolean> {
     try {
       if (line === '') return true
-      const result = line.startsWith('.') ? this.#runDotCommand(line) : await this.#call(line)
+      const result = line.startsWith('.') ? this.#runDotCommand(line) : await this.#runFunctionCall(line)
       const text = typeof result === 'string' ? result : (JSON.stringify(result, null, 2) ?? 'undefined')
       this.#output.write(`${escapeControlsInLines(text)}\n`)
       return true
@@ -88,7 +88,7 @@ export class Shell {
   }
 
   #runDotCommand(line: string): string {
-    if (line === '.lc') return ['nc', ...this.#names].map((name) => ` - ${name}`).join('\n')
+    if (line === '.lc') return ['nc', ...this.#functionNames].map((name) => ` - ${name}`).join('\n')
     if (line === '.help') {
       const usages = Object.values(this.#requests.functions).map(({ usage }) => usage)
       return [...usages, '.lc    list the functions', '.exit  exit the shell'].join('\n')
@@ -96,11 +96,12 @@ export class Shell {
     throw new Error(`command must be one of ${dotCommands.join(', ')}, got ${line}`)
   }
 
-  async #call(line: string): Promise<unknown> {
+  async #runFunctionCall(line: string): Promise<unknown> {
     const { name, values } = parseCall(line)
     if (name === 'nc' && values === undefined) return this.#requests.agent
-    const found = this.#names.includes(name) ? this.#requests.functions[name] : undefined
-    if (found === undefined) throw new Error(`function must be one of nc, ${this.#names.join(', ')}, got ${name}`)
+    const found = this.#functionNames.includes(name) ? this.#requests.functions[name] : undefined
+    if (found === undefined)
+      throw new Error(`function must be one of nc, ${this.#functionNames.join(', ')}, got ${name}`)
     return values === undefined ? `a function: ${found.usage}` : found.run(...values)
   }
 }

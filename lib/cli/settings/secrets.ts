@@ -1,6 +1,6 @@
 import { trimAndUnquote } from '../../common/disk/text-files.js'
-import { redactValue, registerKeysIn, registerSecret, minSecretLength } from '../../common/secrets.js'
-import { type Setting, stringsOf } from './setting.js'
+import { redactValue, registerSecretsInHost, registerSecret, minSecretLength } from '../../common/secrets.js'
+import { type Setting, extractStrings } from './setting.js'
 
 /**
  * Registers potentially secret arguments for redaction in errors and warnings, even if a typo has put them in the wrong
@@ -19,7 +19,7 @@ export function registerArguments(args: readonly string[]): void {
 
 /** Registers a potentially secret value from the environment or a config file for redaction. */
 export function registerSetting({ name, value }: Pick<Setting, 'name' | 'value'>): void {
-  for (const text of stringsOf(value)) {
+  for (const text of extractStrings(value)) {
     if (name === 'token' || name === 'network') registerCredential(text)
     else registerValue(text)
   }
@@ -34,7 +34,7 @@ function registerValue(text: string): void {
   const shown = redactedForm(text)
   if (shown === text) return
   registerSecret(text, shown)
-  registerKeysIn(text)
+  registerSecretsInHost(text)
   // Some errors quote a value as JSON.
   const escaped = JSON.stringify(text).slice(1, -1)
   if (escaped !== text) registerSecret(escaped, shown)

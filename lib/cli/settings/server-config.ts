@@ -2,7 +2,7 @@ import type { NCConfig } from '../../netcluster/index.js'
 import { checkSetting } from './diagnostics.js'
 import type { Setting } from './setting.js'
 
-const shapes: Readonly<Record<string, Setting['shape']>> = { channels: 'json', network: 'list', seeds: 'list' }
+const settingShapes: Readonly<Record<string, Setting['shape']>> = { channels: 'json', network: 'list', seeds: 'list' }
 
 /** Reads the `ncserver` config file, and warns about likely errors. Validation is left to the server. */
 export async function readServerConfig(file: string): Promise<NCConfig> {
@@ -16,7 +16,7 @@ export async function readServerConfig(file: string): Promise<NCConfig> {
       name,
       label: `${file}: ${name}`,
       value,
-      shape: shapes[name] ?? 'single',
+      shape: settingShapes[name] ?? 'single',
       isPath: name === 'socketdir',
     })
   }

@@ -11,6 +11,6 @@ export interface Setting {
 }
 
 /** Returns the strings in a value, which can be a single item or a list. */
-export function stringsOf(value: unknown): string[] {
+export function extractStrings(value: unknown): string[] {
   return [value].flat().filter((each) => typeof each === 'string')
 }

@@ -1,18 +1,18 @@
 import { trimAndUnquote } from '../../common/disk/text-files.js'
-import { type Setting, stringsOf } from './setting.js'
+import { type Setting, extractStrings } from './setting.js'
 
 /**
  * Matches `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` or `$MY_KEY` anywhere in a string.
  */
-const placeholder =
+const placeholderPattern =
   /\$\{[A-Za-z_][\w.]*(?:[:?-][^{}]*)?\}|\$\([A-Za-z_][\w ./-]+\)|\{\{[\w .|-]+\}\}|\$[A-Z]{2,}_[A-Z]{2,}/
 /**
  * Matches `$KEY` or `%KEY%`, but only as a whole value or segment, because both can occur by chance inside a password.
  */
-const bareVariable = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
+const bareVariablePattern = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
 /** Matches comma-separated network keys. A key can itself contain a comma, so each side must look like a whole key. */
-const joinedKeys = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
-const homePath = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
+const joinedKeysPattern = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
+const homePathPattern = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
 
 /**
  * Returns a warning for each way in which a setting probably won't do what the user intended. Values may be secret, so
@@ -25,7 +25,7 @@ export function findSettingWarnings(setting: Setting): string[] {
       findSettingWarnings({ ...setting, label: `${label}.${key}`, value: inner }),
     )
   }
-  const found = [listWarning(setting), ...stringsOf(value).flatMap((text) => [...stringWarnings(setting, text)])]
+  const found = [listWarning(setting), ...extractStrings(value).flatMap((text) => [...stringWarnings(setting, text)])]
   return [...new Set(found)].filter((each) => each !== undefined).map((warning) => `${label} ${warning}`)
 }
 
@@ -42,14 +42,14 @@ function listWarning({ name, value, shape }: Setting): string | undefined {
 function* stringWarnings({ name, shape, isPath }: Setting, given: string): Generator<string> {
   const text = trimAndUnquote(given)
   const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
-  if (placeholder.test(text) || segments.some((segment) => bareVariable.test(segment))) {
+  if (placeholderPattern.test(text) || segments.some((segment) => bareVariablePattern.test(segment))) {
     const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'
     yield `contains a placeholder, which is not expanded; replace it with ${wanted}`
   }
   // Skip the remaining checks for seeds, which are split at commas and are empty for a cluster's first peer.
   if (shape === 'json' || name === 'seed') return
   if (text === '') yield 'has an empty value; fill it in, or remove it'
-  if (isPath && homePath.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'
+  if (isPath && homePathPattern.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'
   if (name === 'appEnv' && text.includes('=')) {
     yield "takes variable names, not NAME=value; set the variable in the peer's environment, and list only its name"
   } else if (shape === 'list' && looksLikeList(name, text)) {
@@ -58,6 +58,6 @@ function* stringWarnings({ name, shape, isPath }: Setting, given: string): Gener
 }
 
 function looksLikeList(name: string, text: string): boolean {
-  if (name === 'network') return joinedKeys.test(text)
+  if (name === 'network') return joinedKeysPattern.test(text)
   return name === 'appEnv' ? /[,;\s]/.test(text) : text.includes(',')
 }

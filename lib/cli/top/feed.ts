@@ -18,7 +18,7 @@ export class FeedConnection {
   readonly #socket: WebSocket
   readonly #listener: FeedListener
   readonly #name: string
-  readonly #timer: NodeJS.Timeout
+  readonly #connectTimer: NodeJS.Timeout
   #isClosed = false
 
   /** `answerTimeout` limits the time to connect and receive the first snapshot. */
@@ -32,20 +32,23 @@ export class FeedConnection {
       maxPayload: maxMessageBytes,
       perMessageDeflate: false,
     })
-    this.#timer = setTimeout(() => this.#end(`${this.#name} did not respond within ${answerTimeout} s`), connectMs)
+    this.#connectTimer = setTimeout(
+      () => this.#closeWithError(`${this.#name} did not respond within ${answerTimeout} s`),
+      connectMs,
+    )
     this.#socket.on('open', () => {
       this.#socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { stream: {} } }))
     })
     this.#socket.on('message', (data: Buffer) => this.#handleMessage(data.toString()))
-    this.#socket.on('unexpected-response', (_, { statusCode }) => this.#end(this.#explainStatus(statusCode)))
-    this.#socket.on('error', (error: NodeJS.ErrnoException) => this.#end(this.#explain(error)))
-    this.#socket.on('close', (code) => this.#end(this.#explainClose(code)))
+    this.#socket.on('unexpected-response', (_, { statusCode }) => this.#closeWithError(this.#explainStatus(statusCode)))
+    this.#socket.on('error', (error: NodeJS.ErrnoException) => this.#closeWithError(this.#explainSocketError(error)))
+    this.#socket.on('close', (code) => this.#closeWithError(this.#explainClose(code)))
   }
 
   /** Closes the connection, without notifying the listener. */
   close(): void {
     this.#isClosed = true
-    clearTimeout(this.#timer)
+    clearTimeout(this.#connectTimer)
     this.#socket.terminate()
   }
 
@@ -55,19 +58,19 @@ export class FeedConnection {
     try {
       message = JSON.parse(text) as LiveMessage
     } catch {
-      return this.#end(`messages from ${this.#name} must be JSON`)
+      return this.#closeWithError(`messages from ${this.#name} must be JSON`)
     }
-    clearTimeout(this.#timer)
+    clearTimeout(this.#connectTimer)
     this.#listener.message(message)
   }
 
-  #end(why: string): void {
+  #closeWithError(why: string): void {
     if (this.#isClosed) return
     this.close()
     this.#listener.onEnd(new Error(why))
   }
 
-  #explain({ code, message }: NodeJS.ErrnoException): string {
+  #explainSocketError({ code, message }: NodeJS.ErrnoException): string {
     if (code === 'ECONNREFUSED') {
       return `no peer is listening at ${this.#name}: start one with telepathine peer ${this.#name}`
     }

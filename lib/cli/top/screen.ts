@@ -1,7 +1,7 @@
 import type { Mirror } from '../../http/live/mirror.js'
 import { sampleFields, type ActivityEntry, type Tables } from '../../http/live/protocol.js'
-import { shortAge } from '../common/output.js'
-import { sanitizeText, table, type Line, type TextStyle, type Span } from './style.js'
+import { formatShortAge } from '../common/output.js'
+import { sanitizeText, renderTable, type Line, type TextStyle, type Span } from './style.js'
 
 /** Everything needed to render the screen. */
 export interface ScreenState {
@@ -36,32 +36,39 @@ export function renderScreen(scene: ScreenState, rows: number): Line[] {
   const apps = renderApps(mirror)
   const rumours = renderSuspicions(mirror)
   const problems = renderProblems(mirror)
-  if (rows === Infinity) return [...head, ...[problems, peers, services, apps, rumours].flatMap(section)]
+  if (rows === Infinity) return [...head, ...[problems, peers, services, apps, rumours].flatMap(withLeadingBlankLine)]
   let left = rows - head.length
   const take = (lines: readonly Line[], max: number, from = 0): Line[] => {
-    const taken = clip(lines, Math.min(max, left), from)
+    const taken = truncateSection(lines, Math.min(max, left), from)
     left -= taken.length
     return taken
   }
   const reserved = activity === undefined ? 0 : minActivityRows + 1
-  const urgent = take(section(problems), Math.max(minSectionRows, Math.floor((left - reserved) * problemsShare)))
+  const urgent = take(
+    withLeadingBlankLine(problems),
+    Math.max(minSectionRows, Math.floor((left - reserved) * problemsShare)),
+  )
   const room = left - reserved
   const after = [
-    take(section(services), Math.max(minSectionRows, Math.floor(room * servicesShare))),
-    take(section(apps), Math.max(minSectionRows, Math.floor(room * appsShare))),
-    take(section(rumours), maxSuspicionRows + 2),
+    take(withLeadingBlankLine(services), Math.max(minSectionRows, Math.floor(room * servicesShare))),
+    take(withLeadingBlankLine(apps), Math.max(minSectionRows, Math.floor(room * appsShare))),
+    take(withLeadingBlankLine(rumours), maxSuspicionRows + 2),
   ]
-  const first = take(section(peers), Math.max(left - reserved, Math.floor(room * peersShare)), scrollOffset)
+  const first = take(
+    withLeadingBlankLine(peers),
+    Math.max(left - reserved, Math.floor(room * peersShare)),
+    scrollOffset,
+  )
   const last = activity === undefined ? [] : renderActivity(activity, left)
   return [...head, ...urgent, ...first, ...after.flat(), ...last].slice(0, rows)
 }
 
-function section(lines: readonly Line[]): Line[] {
+function withLeadingBlankLine(lines: readonly Line[]): Line[] {
   return lines.length === 0 ? [] : [[], ...lines]
 }
 
 /** Truncates a section to `max` lines, showing the rows starting at index `from` and a count of the hidden rows. */
-function clip(lines: readonly Line[], max: number, from: number): Line[] {
+function truncateSection(lines: readonly Line[], max: number, from: number): Line[] {
   if (max < minSectionRows) return []
   const [blank = [], titles = [], ...rows] = lines
   if (lines.length === 0 || lines.length <= max) return [...lines]
@@ -121,14 +128,14 @@ function totalBytesSent(sample: readonly (number | null)[]): number {
   return fields.reduce((sum, field) => sum + (sample[sampleFields.indexOf(field)] ?? 0), 0)
 }
 
-const bars = '▁▂▃▄▅▆▇█'
+const sparklineBars = '▁▂▃▄▅▆▇█'
 const maxBars = 30
 
 /** Draws the most recent values as bars, scaled to the highest value. */
 function sparkline(values: readonly number[]): string {
   const last = values.slice(-maxBars)
   const max = Math.max(1, ...last)
-  return last.map((value) => bars[Math.round((value / max) * (bars.length - 1))] ?? '').join('')
+  return last.map((value) => sparklineBars[Math.round((value / max) * (sparklineBars.length - 1))] ?? '').join('')
 }
 
 // ---- Tables
@@ -149,13 +156,15 @@ function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
     calls.set(peer, (calls.get(peer) ?? 0) + (rate ?? 0))
     loads.set(peer, { load, inflight })
   }
-  const sorted = [...peers.values()].sort((a, b) => stateOrder[a.state] - stateOrder[b.state] || compare(a.key, b.key))
+  const sorted = [...peers.values()].sort(
+    (a, b) => stateOrder[a.state] - stateOrder[b.state] || compareStrings(a.key, b.key),
+  )
   const rows = sorted.map(({ key, state, since, phi, keys, bytes, metadata }) => {
     const served = loads.get(key)
     return [
       { text: `${sanitizeText(key)}${key === self?.name ? ' *' : ''}` },
       { text: state, look: stateStyles[state] },
-      { text: shortAge(at - since) },
+      { text: formatShortAge(at - since) },
       {
         text: phi === null ? '' : phi.toFixed(1),
         look: phi !== null && phi >= 4 ? ('warn' as const) : ('usual' as const),
@@ -168,7 +177,7 @@ function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
       { text: sanitizeText(metadata), look: 'dim' as const },
     ]
   })
-  return table(
+  return renderTable(
     [
       { title: 'PEER' },
       { title: 'STATE' },
@@ -202,7 +211,7 @@ function renderServices({ workers }: Mirror): Line[] {
   const services = groupByService(workers.values())
   if (services.size === 0) return []
   const rows = [...services]
-    .sort(([a], [b]) => compare(a, b))
+    .sort(([a], [b]) => compareStrings(a, b))
     .map(([service, of]) => {
       const sum = (field: 'running' | 'waiting' | 'concurrency' | 'calls' | 'errors' | 'refused'): number =>
         of.reduce((total, row) => total + (row[field] ?? 0), 0)
@@ -225,7 +234,7 @@ function renderServices({ workers }: Mirror): Line[] {
       ]
     })
   const right = (title: string) => ({ title, align: 'right' as const })
-  return table(
+  return renderTable(
     [
       { title: 'SERVICE' },
       ...['WORKERS', 'RUN', 'WAIT', 'SLOTS', 'CALLS/S', 'ERRORS/S', 'REFUSED/S', 'P50', 'P99'].map(right),
@@ -249,8 +258,8 @@ const appStyles: Readonly<Record<string, TextStyle>> = { running: 'good', waitin
 function renderApps({ apps }: Mirror): Line[] {
   if (apps.size === 0) return []
   const rank = (state: string): number => (state === 'failed' ? 0 : state === 'waiting' ? 1 : 2)
-  const sorted = [...apps.values()].sort((a, b) => rank(a.state) - rank(b.state) || compare(a.key, b.key))
-  return table(
+  const sorted = [...apps.values()].sort((a, b) => rank(a.state) - rank(b.state) || compareStrings(a.key, b.key))
+  return renderTable(
     [{ title: 'APP' }, { title: 'PEER' }, { title: 'STATE' }, { title: '' }],
     sorted.map((row) => [
       { text: sanitizeText(row.app) },
@@ -264,13 +273,13 @@ function renderApps({ apps }: Mirror): Line[] {
 function renderSuspicions({ rumours, at }: Mirror): Line[] {
   const standing = [...rumours.values()].filter(({ stands, verdict }) => stands && verdict !== 'alive')
   if (standing.length === 0) return []
-  return table(
+  return renderTable(
     [{ title: 'WHO' }, { title: 'SAYS' }, { title: 'OF' }, { title: 'AGO', align: 'right' }],
     standing.map((row) => [
       { text: sanitizeText(row.by) },
       { text: row.verdict, look: row.verdict === 'dead' ? 'bad' : 'warn' },
       { text: sanitizeText(row.about) },
-      { text: shortAge(at - row.at) },
+      { text: formatShortAge(at - row.at) },
     ]),
   )
 }
@@ -324,6 +333,6 @@ function formatTime(at: number): string {
   return new Date(at).toTimeString().slice(0, 8)
 }
 
-function compare(a: string, b: string): number {
+function compareStrings(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }

@@ -28,7 +28,7 @@ export type Line = readonly Span[]
 /** Characters that are invisible or change the text direction. They could make two different names look the same. */
 const misleadingCharacters = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
 /** Characters with a width of zero in most terminals. */
-const zeroWidth = /\p{Mn}|\p{Me}/u
+const zeroWidthPattern = /\p{Mn}|\p{Me}/u
 
 /** Removes control characters and misleading characters from a string received from another peer. */
 export function sanitizeText(text: string): string {
@@ -36,7 +36,7 @@ export function sanitizeText(text: string): string {
 }
 
 /** Returns the width of a string in terminal columns. */
-export function widthOf(text: string): number {
+export function displayWidth(text: string): number {
   let width = 0
   for (const character of text) width += characterWidth(character)
   return width
@@ -44,13 +44,13 @@ export function widthOf(text: string): number {
 
 function characterWidth(character: string): number {
   if (character.charCodeAt(0) < 0x300) return 1
-  if (zeroWidth.test(character)) return 0
+  if (zeroWidthPattern.test(character)) return 0
   return eastAsianWidth(character.codePointAt(0) ?? 0)
 }
 
 /** Truncates or pads a string to the given width. */
 export function fitToWidth(text: string, width: number, align: 'left' | 'right' = 'left'): string {
-  const missing = width - widthOf(text)
+  const missing = width - displayWidth(text)
   if (missing >= 0) return align === 'left' ? text + ' '.repeat(missing) : ' '.repeat(missing) + text
   let cut = ''
   let used = 1
@@ -59,7 +59,7 @@ export function fitToWidth(text: string, width: number, align: 'left' | 'right' 
     if (used > width) break
     cut += character
   }
-  return width <= 0 ? '' : `${cut}…${' '.repeat(Math.max(0, width - widthOf(cut) - 1))}`
+  return width <= 0 ? '' : `${cut}…${' '.repeat(Math.max(0, width - displayWidth(cut) - 1))}`
 }
 
 /** Renders a line as a string, truncated to the terminal's width. */
@@ -67,7 +67,7 @@ export function renderLine(line: Line, columns: number, hasColours: boolean): st
   let drawn = ''
   let left = columns
   for (const { text, look = 'usual' } of line) {
-    const width = widthOf(text)
+    const width = displayWidth(text)
     const shown = width <= left ? text : fitToWidth(text, left)
     const code = sgrCodes[look]
     drawn += hasColours && code !== '' && shown !== '' ? `\u001b[${code}m${shown}\u001b[0m` : shown
@@ -83,10 +83,10 @@ export interface Column {
 }
 
 /** Formats a table. Each column is as wide as its longest cell. */
-export function table(columns: readonly Column[], rows: readonly (readonly Span[])[]): Line[] {
+export function renderTable(columns: readonly Column[], rows: readonly (readonly Span[])[]): Line[] {
   const titles = columns.map(({ title }) => ({ text: title, look: 'dim' as const }))
   const lines: readonly (readonly Span[])[] = [titles, ...rows]
-  const widths = columns.map((_, i) => lines.reduce((max, line) => Math.max(max, widthOf(line[i]?.text ?? '')), 0))
+  const widths = columns.map((_, i) => lines.reduce((max, line) => Math.max(max, displayWidth(line[i]?.text ?? '')), 0))
   return lines.map((line) =>
     columns.map(({ align }, i) => {
       const { text = '', look = 'usual' } = line[i] ?? {}

@@ -1,10 +1,10 @@
 import type { ReadStream, WriteStream } from 'node:tty'
 import { renderLine, type Line } from './style.js'
 
-const escape = '\u001b['
+const csiPrefix = '\u001b['
 /** Switches to the alternate screen, hides the cursor and disables line wrapping. */
-const enterFullScreen = `${escape}?1049h${escape}?25l${escape}?7l`
-const leaveFullScreen = `${escape}?7h${escape}?25h${escape}?1049l`
+const enterFullScreen = `${csiPrefix}?1049h${csiPrefix}?25l${csiPrefix}?7l`
+const leaveFullScreen = `${csiPrefix}?7h${csiPrefix}?25h${csiPrefix}?1049l`
 
 /** Maps the characters and escape sequences that a terminal sends to actions. */
 const keyBindings: Readonly<Record<string, KeyAction>> = {
@@ -44,7 +44,7 @@ export class Terminal {
   #isOpen = false
   /** The lines to draw once the previous write has drained. */
   #pendingLines: readonly Line[] | undefined
-  #isBusy = false
+  #isWaitingForDrain = false
   readonly #onKey: (key: KeyAction) => void
   readonly #onResize: () => void
   readonly #onData = (data: Buffer): void => {
@@ -54,7 +54,7 @@ export class Terminal {
       if (action !== undefined && this.#isOpen) this.#onKey(action)
     }
   }
-  readonly #restore = (): void => this.close()
+  readonly #closeOnExit = (): void => this.close()
 
   constructor(
     input: ReadStream,
@@ -76,7 +76,7 @@ export class Terminal {
   open(): void {
     this.#isOpen = true
     // Restore the terminal even after an uncaught exception.
-    process.once('exit', this.#restore)
+    process.once('exit', this.#closeOnExit)
     this.#output.on('resize', this.#onResize)
     this.#output.write(enterFullScreen)
     if (this.#input.isTTY) this.#input.setRawMode(true)
@@ -86,7 +86,7 @@ export class Terminal {
   close(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
-    process.off('exit', this.#restore)
+    process.off('exit', this.#closeOnExit)
     this.#output.off('resize', this.#onResize)
     this.#input.off('data', this.#onData).pause()
     if (this.#input.isTTY) this.#input.setRawMode(false)
@@ -96,18 +96,18 @@ export class Terminal {
   /** Replaces the screen's content. If the terminal is slow, intermediate frames are skipped. */
   show(lines: readonly Line[]): void {
     if (!this.#isOpen) return
-    if (this.#isBusy) {
+    if (this.#isWaitingForDrain) {
       this.#pendingLines = lines
       return
     }
     const { columns, rows } = this.#output
-    const drawn = lines.slice(0, rows).map((line) => `${renderLine(line, columns, this.#hasColours)}${escape}K`)
-    this.#isBusy = !this.#output.write(`${escape}H${drawn.join('\r\n')}${escape}J`)
-    if (this.#isBusy) this.#output.once('drain', () => this.#onDrain())
+    const drawn = lines.slice(0, rows).map((line) => `${renderLine(line, columns, this.#hasColours)}${csiPrefix}K`)
+    this.#isWaitingForDrain = !this.#output.write(`${csiPrefix}H${drawn.join('\r\n')}${csiPrefix}J`)
+    if (this.#isWaitingForDrain) this.#output.once('drain', () => this.#onDrain())
   }
 
   #onDrain(): void {
-    this.#isBusy = false
+    this.#isWaitingForDrain = false
     const lines = this.#pendingLines
     this.#pendingLines = undefined
     if (lines !== undefined) this.show(lines)

@@ -9,7 +9,7 @@ import { renderLine, type Span } from './style.js'
 import { type KeyAction, Terminal } from './terminal.js'
 
 /** Maximum number of activity entries kept for display. */
-const maxEntries = 500
+const maxActivityEntries = 500
 const reconnectDelayMs = 1_000
 /** How often the screen is redrawn, because the displayed ages change even when no messages arrive. */
 const redrawIntervalMs = 1_000
@@ -50,11 +50,11 @@ export class LiveView {
   readonly #mirror = new Mirror()
   #activity: ActivityEntry[] = []
   #feed: FeedConnection | undefined
-  #note: Span = { text: 'connecting', look: 'warn' }
+  #connectionStatus: Span = { text: 'connecting', look: 'warn' }
   #isPaused = false
   #scrollOffset = 0
   #reconnectTimer: NodeJS.Timeout | undefined
-  #end: (error?: Error) => void = () => undefined
+  #finish: (error?: Error) => void = () => undefined
 
   constructor(
     address: PeerAddress,
@@ -74,9 +74,9 @@ export class LiveView {
   /** Resolves when the user quits. Rejects if the first connection fails. */
   async run(interrupted: AbortSignal): Promise<void> {
     const ended = new Promise<void>((resolve, reject) => {
-      this.#end = (error) => (error === undefined ? resolve() : reject(error))
+      this.#finish = (error) => (error === undefined ? resolve() : reject(error))
     })
-    const quit = (): void => this.#end()
+    const quit = (): void => this.#finish()
     interrupted.addEventListener('abort', quit)
     process.once('SIGHUP', quit)
     this.#connect()
@@ -101,8 +101,8 @@ export class LiveView {
   #handleMessage(message: LiveMessage): void {
     const isFirst = this.#mirror.self === undefined
     this.#mirror.apply(message)
-    if (message.type === 'snapshot') this.#note = { text: 'live', look: 'good' }
-    else this.#activity = [...this.#activity, ...(message.stream ?? [])].slice(-maxEntries)
+    if (message.type === 'snapshot') this.#connectionStatus = { text: 'live', look: 'good' }
+    else this.#activity = [...this.#activity, ...(message.stream ?? [])].slice(-maxActivityEntries)
     // Only switch to full screen after the first message, so that an initial connection error appears on the normal
     // screen.
     if (isFirst) this.#terminal.open()
@@ -110,8 +110,8 @@ export class LiveView {
   }
 
   #handleDisconnect(error: Error): void {
-    if (this.#mirror.self === undefined) return this.#end(error)
-    this.#note = { text: `lost: ${error.message}; retrying`, look: 'bad' }
+    if (this.#mirror.self === undefined) return this.#finish(error)
+    this.#connectionStatus = { text: `lost: ${error.message}; retrying`, look: 'bad' }
     this.#draw()
     this.#reconnectTimer = setTimeout(() => this.#connect(), reconnectDelayMs)
   }
@@ -119,14 +119,16 @@ export class LiveView {
   #handleKey(key: KeyAction): void {
     const page = Math.max(1, Math.floor(this.#terminal.rows / 3))
     const steps = { up: -1, down: 1, pageUp: -page, pageDown: page, top: -Infinity }
-    if (key === 'quit') return this.#end()
+    if (key === 'quit') return this.#finish()
     if (key === 'pause') this.#isPaused = !this.#isPaused
     else this.#scrollOffset = Math.max(0, Math.min(this.#mirror.peers.size - 1, this.#scrollOffset + steps[key]))
     this.#draw()
   }
 
   #draw(): void {
-    const note: Span = this.#isPaused ? { text: 'paused; press space to continue', look: 'warn' } : this.#note
+    const note: Span = this.#isPaused
+      ? { text: 'paused; press space to continue', look: 'warn' }
+      : this.#connectionStatus
     const scene = { mirror: this.#mirror, activity: this.#activity, note, scrollOffset: this.#scrollOffset }
     this.#terminal.show(renderScreen(scene, this.#terminal.rows))
   }

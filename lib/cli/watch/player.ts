@@ -11,7 +11,7 @@ const printedFrames = 4
 const printedSize = { columns: 80, rows: 40 }
 const progressColumns = 30
 
-const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+const quitSignals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 /**
  * Plays a recorded simulation on a terminal, and leaves the last frame on screen. If the output is not a terminal,
@@ -48,7 +48,7 @@ async function animate(
   output: NodeJS.WriteStream,
   hasColours: boolean,
 ): Promise<void> {
-  const pace = new PlaybackTiming(film)
+  const timing = new PlaybackTiming(film)
   let realMs = 0
   let tickedAt = performance.now()
   let isPaused = false
@@ -57,7 +57,7 @@ async function animate(
   const show = (): void => {
     const heading = renderHeading(film)
     const rows = Math.max(1, output.rows - heading.length - 1)
-    const [atMs, caption] = [pace.virtualAt(realMs), pace.captionAt(realMs)]
+    const [atMs, caption] = [timing.virtualAt(realMs), timing.captionAt(realMs)]
     const lines = renderFrame({ film, atMs, caption, firstCaption: 0, columns: output.columns, rows })
     const gap = Array.from({ length: rows - lines.length }, (): Line => [])
     terminal.show([...heading, ...lines, ...gap, renderFooter(realMs, isPaused)])
@@ -78,14 +78,14 @@ async function animate(
     if (realMs > playbackMs) quit()
     else show()
   }, frameIntervalMs)
-  for (const signal of signals) process.once(signal, quit)
+  for (const signal of quitSignals) process.once(signal, quit)
   try {
     terminal.open()
     show()
     await ended
   } finally {
     clearInterval(timer)
-    for (const signal of signals) process.off(signal, quit)
+    for (const signal of quitSignals) process.off(signal, quit)
     terminal.close()
   }
 }

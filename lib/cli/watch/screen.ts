@@ -77,8 +77,10 @@ function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonl
   const counts = new Map(film.states.map((state) => [state, states.filter((each) => each === state).length]))
   const countOf = (peer: number): number => counts.get(states[peer] as CellState) ?? 0
   const blocks = film.groups.map((group) => {
-    const shown = chunks(group, peersPerCell).map((peers) => peers.reduce((a, b) => (countOf(b) < countOf(a) ? b : a)))
-    return chunks(shown, cellsPerRow).map((peers): Line => peers.flatMap(draw))
+    const shown = splitIntoChunks(group, peersPerCell).map((peers) =>
+      peers.reduce((a, b) => (countOf(b) < countOf(a) ? b : a)),
+    )
+    return splitIntoChunks(shown, cellsPerRow).map((peers): Line => peers.flatMap(draw))
   })
   const isCut = atMs < (film.healedMs ?? 0)
   const rule = (isCut ? ' ══ network cut ' : ' ·· healed ').padEnd(Math.min(room, 70), isCut ? '═' : '·')
@@ -86,7 +88,7 @@ function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonl
   return peersPerCell === 1 ? lines : [...lines, [{ text: ` each cell represents ${peersPerCell} peers`, look: 'dim' }]]
 }
 
-function chunks<T>(items: readonly T[], size: number): T[][] {
+function splitIntoChunks<T>(items: readonly T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(items.length / size) }, (_, i) => items.slice(i * size, (i + 1) * size))
 }
 

@@ -1,11 +1,12 @@
 import { AsyncResource } from 'node:async_hooks'
 
-const type = 'telepathine'
+const asyncResourceType = 'telepathine'
 
-const root = new AsyncResource(type)
+const rootResource = new AsyncResource(asyncResourceType)
 // Clears the stores that the root inherits if a request loads this module. Node.js has no public way to do that.
-for (const key of Object.getOwnPropertySymbols(root)) {
-  if (key.description === 'kResourceStore' || key.description === 'context_frame') Reflect.set(root, key, undefined)
+for (const key of Object.getOwnPropertySymbols(rootResource)) {
+  if (key.description === 'kResourceStore' || key.description === 'context_frame')
+    Reflect.set(rootResource, key, undefined)
 }
 
 /** Resources are created in batches, because entering the root scope costs as much as creating a resource. */
@@ -19,10 +20,10 @@ const resourcePoolSize = 32
  */
 export function outsideRequest<R>(run: () => R): R {
   // Each run gets its own resource, or a store set by `enterWith` would leak into later runs.
-  if (resourcePool.length === 0) root.runInAsyncScope(refill)
+  if (resourcePool.length === 0) rootResource.runInAsyncScope(refillResourcePool)
   return (resourcePool.pop() as AsyncResource).runInAsyncScope(run)
 }
 
-function refill(): void {
-  while (resourcePool.length < resourcePoolSize) resourcePool.push(new AsyncResource(type))
+function refillResourcePool(): void {
+  while (resourcePool.length < resourcePoolSize) resourcePool.push(new AsyncResource(asyncResourceType))
 }

@@ -6,7 +6,7 @@ export const iteratorEnd = { done: true, value: undefined } as const
 /** The queue behind an async iterator. It buffers items until they are read, and pending reads until items arrive. */
 export class IteratorQueue<T> {
   /** The buffered items, oldest first. The queue's owner may drop some. */
-  readonly unread: T[] = []
+  readonly unreadItems: T[] = []
   isEnded = false
   readonly #readers: Omit<Deferred<IteratorResult<T>>, 'promise'>[] = []
   #error: Error | undefined
@@ -16,7 +16,7 @@ export class IteratorQueue<T> {
   }
 
   next(): Promise<IteratorResult<T>> {
-    if (this.unread.length > 0) return Promise.resolve({ done: false, value: this.unread.shift() as T })
+    if (this.unreadItems.length > 0) return Promise.resolve({ done: false, value: this.unreadItems.shift() as T })
     if (!this.isEnded) return new Promise((resolve, reject) => this.#readers.push({ resolve, reject }))
     const error = this.#error
     this.#error = undefined
@@ -25,7 +25,7 @@ export class IteratorQueue<T> {
 
   push(value: T): void {
     const reader = this.#readers.shift()
-    if (reader === undefined) this.unread.push(value)
+    if (reader === undefined) this.unreadItems.push(value)
     else reader.resolve({ done: false, value })
   }
 
@@ -43,7 +43,7 @@ export class IteratorQueue<T> {
 
   /** Discards the buffered items and any pending error. */
   clear(): void {
-    this.unread.length = 0
+    this.unreadItems.length = 0
     this.#error = undefined
   }
 }

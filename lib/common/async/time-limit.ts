@@ -7,15 +7,15 @@ import { deferred } from './wait.js'
 export class TimeLimit {
   readonly #clock: Clock
   /** Functions that reschedule the timers of {@link onEnd} when the deadline changes. */
-  readonly #reschedulers = new Set<() => void>()
-  #endsAt = Infinity
+  readonly #deadlineChangeListeners = new Set<() => void>()
+  #deadline = Infinity
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
   get leftMs(): number {
-    return Math.max(0, this.#endsAt - this.#clock.now())
+    return Math.max(0, this.#deadline - this.#clock.now())
   }
 
   get isOver(): boolean {
@@ -25,9 +25,9 @@ export class TimeLimit {
   /** Moves the deadline to `ms` from now, unless it is already earlier. */
   shorten(ms: number): void {
     const endsAt = this.#clock.now() + ms
-    if (endsAt >= this.#endsAt) return
-    this.#endsAt = endsAt
-    for (const reschedule of this.#reschedulers) reschedule()
+    if (endsAt >= this.#deadline) return
+    this.#deadline = endsAt
+    for (const reschedule of this.#deadlineChangeListeners) reschedule()
   }
 
   /**
@@ -38,17 +38,17 @@ export class TimeLimit {
     let cancelTimer: (() => void) | undefined
     const reschedule = (): void => {
       cancelTimer?.()
-      cancelTimer = setLongTimeout(this.#clock, this.#endsAt + extraMs - this.#clock.now(), () => {
-        this.#reschedulers.delete(reschedule)
+      cancelTimer = setLongTimeout(this.#clock, this.#deadline + extraMs - this.#clock.now(), () => {
+        this.#deadlineChangeListeners.delete(reschedule)
         // A timer can fire slightly before the clock reaches its due time.
-        this.#endsAt = Math.min(this.#endsAt, this.#clock.now() - extraMs)
+        this.#deadline = Math.min(this.#deadline, this.#clock.now() - extraMs)
         run()
       })
     }
-    this.#reschedulers.add(reschedule)
+    this.#deadlineChangeListeners.add(reschedule)
     reschedule()
     return () => {
-      if (this.#reschedulers.delete(reschedule)) cancelTimer?.()
+      if (this.#deadlineChangeListeners.delete(reschedule)) cancelTimer?.()
     }
   }
 

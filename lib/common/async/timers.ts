@@ -21,7 +21,7 @@ export function keepAlive(clock: Clock): () => void {
  * Wraps a clock's timers so that they keep a real process alive, which they otherwise don't. An infinite wait sets no
  * timer, so it needs {@link keepAlive} instead.
  */
-export function refTimers(clock: Clock): Timers {
+export function createRefTimers(clock: Clock): Timers {
   if (clock.simulated !== undefined) return clock
   return {
     after(ms, run) {

@@ -44,7 +44,7 @@ interface CachedPart {
  *   larger than `maxBytes`
  */
 export function prepare(value: unknown, maxBytes: number): unknown {
-  if (typeof value === 'string' && value.length <= maxBytes) return wellFormed(value)
+  if (typeof value === 'string' && value.length <= maxBytes) return toWellFormedString(value)
   const isSmall = typeof value === 'number' || typeof value === 'boolean' || value === undefined || value === null
   return isSmall ? value : new ValuePreparer(maxBytes).prepare(value, 0)
 }
@@ -60,8 +60,8 @@ class ValuePreparer {
    * A lower bound on the encoded size. It ends the traversal early for a value that references the same part many
    * times.
    */
-  #bytes = 0
-  #parts: Map<object, CachedPart> | undefined
+  #minEncodedBytes = 0
+  #preparedCache: Map<object, CachedPart> | undefined
   /**
    * True inside the `toJSON` result of an Error or another built-in type. There, earlier releases encoded functions as
    * undefined and any object as a plain object, so that is still accepted.
@@ -77,7 +77,7 @@ class ValuePreparer {
     switch (typeof value) {
       case 'string':
         this.#addBytes(1 + value.length)
-        return wellFormed(value)
+        return toWellFormedString(value)
       case 'number':
         this.#addBytes(value >> 0 === value || value >>> 0 === value ? 1 : 9)
         return value
@@ -98,18 +98,18 @@ class ValuePreparer {
 
   /** Prepares an object only once even if it occurs many times, so that the time doesn't grow with the encoded size. */
   #prepareCached(value: object, depth: number): unknown {
-    const known = this.#parts?.get(value)
+    const known = this.#preparedCache?.get(value)
     if (known !== undefined && depth <= known.depth) {
       this.#addBytes(known.bytes)
       return known.prepared
     }
-    const before = this.#bytes
+    const before = this.#minEncodedBytes
     const prepared = this.#prepareCompound(value, depth)
-    const bytes = this.#bytes - before
-    if (this.#bytes >= cacheFromBytes && (bytes >= minCachedPartBytes || prepared !== value)) {
-      this.#parts ??= new Map()
-      if (this.#parts.size === maxCachedParts) this.#parts.clear()
-      this.#parts.set(value, { prepared, bytes, depth })
+    const bytes = this.#minEncodedBytes - before
+    if (this.#minEncodedBytes >= cacheFromBytes && (bytes >= minCachedPartBytes || prepared !== value)) {
+      this.#preparedCache ??= new Map()
+      if (this.#preparedCache.size === maxCachedParts) this.#preparedCache.clear()
+      this.#preparedCache.set(value, { prepared, bytes, depth })
     }
     return prepared
   }
@@ -190,7 +190,7 @@ class ValuePreparer {
     this.#checkDepth(depth)
     this.#addBytes(1)
     // The length is checked first, because a huge sparse array takes no memory but would block this loop.
-    this.#checkBytes(this.#bytes + array.length)
+    this.#checkBytes(this.#minEncodedBytes + array.length)
     let result = array as unknown[]
     for (let i = 0; i < array.length; i++) {
       const item = array[i]
@@ -210,7 +210,7 @@ class ValuePreparer {
     let areKeysWellFormed = true
     for (const key of Object.keys(object)) {
       this.#addBytes(1 + key.length)
-      areKeysWellFormed &&= wellFormed(key) === key
+      areKeysWellFormed &&= toWellFormedString(key) === key
       const item = (object as Record<string, unknown>)[key]
       const prepared = this.#prepareChild(key, item, depth + 1)
       if (Object.is(prepared, item)) continue
@@ -218,7 +218,7 @@ class ValuePreparer {
       result[key] = prepared
     }
     if (areKeysWellFormed) return result
-    return Object.fromEntries(Object.entries(result).map(([key, item]) => [wellFormed(key), item]))
+    return Object.fromEntries(Object.entries(result).map(([key, item]) => [toWellFormedString(key), item]))
   }
 
   #prepareChild(place: string | number, value: unknown, depth: number): unknown {
@@ -234,7 +234,7 @@ class ValuePreparer {
   }
 
   #addBytes(bytes: number): void {
-    this.#checkBytes((this.#bytes += bytes))
+    this.#checkBytes((this.#minEncodedBytes += bytes))
   }
 
   #checkBytes(bytes: number): void {
@@ -275,7 +275,7 @@ const builtInClasses: readonly unknown[] = [Date, Set, Error, RegExp, ArrayBuffe
  * Replaces lone surrogates. In a short string, the encoder would write bytes that decode as three replacement
  * characters.
  */
-function wellFormed(text: string): string {
+function toWellFormedString(text: string): string {
   return text.isWellFormed() ? text : text.toWellFormed()
 }
 

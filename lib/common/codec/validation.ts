@@ -5,7 +5,7 @@
 import { maxDepth } from './preparation.js'
 
 /** Types of MessagePack extensions. */
-export const ext = {
+export const extensionTypes = {
   undefined: 0x00,
   bigint: 0x42,
   error: 0x65,
@@ -26,15 +26,15 @@ export interface BomString {
 /** The decoder strips a leading U+FEFF from strings longer than this, because it takes it for a byte order mark. */
 const maxBomSafeBytes = 64
 let bomStrings: BomString[] | undefined
-const none: readonly BomString[] = []
+const noBomStrings: readonly BomString[] = []
 
 /**
  * Returns undefined unless `bytes` is exactly one value within the limits. Otherwise, returns the strings whose leading
  * U+FEFF the decoder would strip.
  */
-export function validate(bytes: Uint8Array): readonly BomString[] | undefined {
+export function validateMessagePack(bytes: Uint8Array): readonly BomString[] | undefined {
   bomStrings = undefined
-  return skip(bytes, 0, 0) === bytes.length ? (bomStrings ?? none) : undefined
+  return skipValue(bytes, 0, 0) === bytes.length ? (bomStrings ?? noBomStrings) : undefined
 }
 
 /**
@@ -47,12 +47,12 @@ export function stringContentOffset(bytes: Uint8Array, start: number, end: numbe
   return head > 0 && start + head + size === end && end <= bytes.length ? start + head : 0
 }
 
-const malformed = -1
+const malformedOffset = -1
 
 /** Returns the offset after the value at `at`, or {@link malformed}. */
-function skip(bytes: Uint8Array, at: number, depth: number): number {
+function skipValue(bytes: Uint8Array, at: number, depth: number): number {
   const token = bytes[at]
-  if (token === undefined || depth > maxDepth) return malformed
+  if (token === undefined || depth > maxDepth) return malformedOffset
   if (token < 0x80 || token >= 0xe0) return at + 1
   if (token < 0x90) return skipItems(bytes, at + 1, (token & 0x0f) * 2, depth)
   if (token < 0xa0) return skipItems(bytes, at + 1, token & 0x0f, depth)
@@ -113,7 +113,7 @@ function skip(bytes: Uint8Array, at: number, depth: number): number {
     case 0xdf:
       return skipItems(bytes, at + 5, readLength(bytes, at + 1, 4) * 2, depth)
     default:
-      return malformed
+      return malformedOffset
   }
 }
 
@@ -132,15 +132,16 @@ function skipString(bytes: Uint8Array, head: number, lengthBytes: number): numbe
 }
 
 function skipItems(bytes: Uint8Array, at: number, count: number, depth: number): number {
-  if (count > bytes.length - at) return malformed
-  for (let i = 0; i < count && at !== malformed; i++) at = skip(bytes, at, depth + 1)
+  if (count > bytes.length - at) return malformedOffset
+  for (let i = 0; i < count && at !== malformedOffset; i++) at = skipValue(bytes, at, depth + 1)
   return at
 }
 
 /** Skips an extension and its payload. */
 function skipExtension(bytes: Uint8Array, at: number, size: number): number {
   const type = bytes[at]
-  if (type !== ext.date && type !== ext.bigint && type !== ext.typedArray) return malformed
+  if (type !== extensionTypes.date && type !== extensionTypes.bigint && type !== extensionTypes.typedArray)
+    return malformedOffset
   return checkBounds(bytes, at + 1 + size)
 }
 
@@ -149,22 +150,22 @@ function skipExtension(bytes: Uint8Array, at: number, size: number): number {
  */
 function skipTag(bytes: Uint8Array, at: number, depth: number): number {
   switch (bytes[at]) {
-    case ext.undefined:
-    case ext.date:
-    case ext.bigint:
+    case extensionTypes.undefined:
+    case extensionTypes.date:
+    case extensionTypes.bigint:
       return checkBounds(bytes, at + 2)
-    case ext.set:
-    case ext.map:
-    case ext.error:
-    case ext.regexp:
-      return skip(bytes, at + 2, depth + 1)
+    case extensionTypes.set:
+    case extensionTypes.map:
+    case extensionTypes.error:
+    case extensionTypes.regexp:
+      return skipValue(bytes, at + 2, depth + 1)
     default:
-      return malformed
+      return malformedOffset
   }
 }
 
 function checkBounds(bytes: Uint8Array, end: number): number {
-  return end <= bytes.length ? end : malformed
+  return end <= bytes.length ? end : malformedOffset
 }
 
 /** Reads a big-endian number of `size` bytes. Returns Infinity if it extends past the end. */

@@ -1,10 +1,10 @@
 import { addExtension, Packr, RESERVE_START_SPACE, RESET_BUFFER_MODE } from 'msgpackr/pack'
-import { type BorrowedBytes, asTransientBytes, Lender } from '../pure/borrowed.js'
+import { type BorrowedBytes, asTransientBytes, ScratchMemoryLender } from '../pure/borrowed.js'
 import { checks } from '../pure/checks.js'
 import { TelepathineError } from '../errors.js'
 import { crossings, thresholds } from '../pure/thresholds.js'
 import { MapEntries, prepare, tooLargeError } from './preparation.js'
-import { ext, type BomString, stringContentOffset, validate } from './validation.js'
+import { extensionTypes, type BomString, stringContentOffset, validateMessagePack } from './validation.js'
 
 /**
  * Encodes values as MessagePack. These types are preserved: strings, numbers, booleans, null, undefined, bigint, Date,
@@ -15,7 +15,7 @@ import { ext, type BomString, stringContentOffset, validate } from './validation
 
 addExtension({
   Class: MapEntries,
-  type: ext.map,
+  type: extensionTypes.map,
   write: (pairs: MapEntries) => pairs.list,
   read: (list: [unknown, unknown][]) => new Map(list),
 })
@@ -25,7 +25,7 @@ const errorClasses = [Error, EvalError, RangeError, ReferenceError, SyntaxError,
 // Replace the built-in error decoder, which passes the message to `AggregateError` as its list of errors, and so loses
 // the message and cause.
 addExtension({
-  type: ext.error,
+  type: extensionTypes.error,
   read: ({ 0: name, 1: message, 2: cause }: [string, string, unknown]) => {
     if (name === 'AggregateError') return new AggregateError([], message, { cause })
     const Class = errorClasses.find((each) => each.name === name)
@@ -33,7 +33,7 @@ addExtension({
   },
 })
 
-const settings = {
+const packrOptions = {
   useRecords: false,
   variableMapSize: true,
   mapsAsObjects: true,
@@ -43,9 +43,9 @@ const settings = {
   useToJSON: false,
 }
 
-const packr = new Packr({ ...settings, copyBuffers: true })
+const packr = new Packr({ ...packrOptions, copyBuffers: true })
 /** A decoder that returns binary data as views instead of copies. */
-const viewPackr = new Packr({ ...settings, copyBuffers: false })
+const viewPackr = new Packr({ ...packrOptions, copyBuffers: false })
 
 /** Maximum number of bytes that the encoder can reserve before a value. */
 const maxReservedBytes = 0xff
@@ -82,7 +82,7 @@ function packString(text: string, maxBytes: number, headBytes: number): Borrowed
   stringScratch[stringOffset - 2] = size >> 8
   stringScratch[stringOffset - 1] = size
   stringScratch[start] = size < 0x20 ? 0xa0 | size : size < 0x100 ? 0xd9 : 0xda
-  return lend(new Uint8Array(stringMemory, start - headBytes, headBytes + bytes))
+  return lendEncoderBytes(new Uint8Array(stringMemory, start - headBytes, headBytes + bytes))
 }
 
 /** A value that {@link encodeFields} can encode without preparation. */
@@ -103,21 +103,21 @@ function pack(value: unknown, maxBytes: number, headBytes: number): BorrowedByte
     packr.useBuffer(Buffer.allocUnsafeSlow(8_192))
   }
   if (bytes.length - headBytes > maxBytes) throw tooLargeError(bytes.length - headBytes, maxBytes)
-  return isReleased ? bytes : lend(bytes)
+  return isReleased ? bytes : lendEncoderBytes(bytes)
 }
 
-const lender = new Lender()
-let isEndScheduled = false
+const lender = new ScratchMemoryLender()
+let isLoanEndScheduled = false
 
 /**
  * Lends out the encoder's bytes. In self-check mode, the loan also ends in the next microtask, because any other code
  * may use the encoder by then.
  */
-function lend(bytes: Uint8Array): BorrowedBytes {
-  if (checks.isOn && !isEndScheduled) {
-    isEndScheduled = true
+function lendEncoderBytes(bytes: Uint8Array): BorrowedBytes {
+  if (checks.isOn && !isLoanEndScheduled) {
+    isLoanEndScheduled = true
     void Promise.resolve().then(() => {
-      isEndScheduled = false
+      isLoanEndScheduled = false
       return lender.end()
     })
   }
@@ -148,7 +148,7 @@ export function decodeViews(bytes: Uint8Array): unknown {
   return unpack(viewPackr, bytes, 0, bytes.length)
 }
 
-function viewOf(bytes: Uint8Array, start: number, end: number): Buffer {
+function toBufferView(bytes: Uint8Array, start: number, end: number): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset + start, Math.max(0, end - start))
 }
 
@@ -168,7 +168,7 @@ function testUtf8Slice(): boolean {
 }
 
 function decodeUtf8(bytes: Uint8Array, start: number, end: number): string {
-  return canUseUtf8Slice && utf8Slice ? utf8Slice.call(bytes, start, end) : viewOf(bytes, start, end).toString()
+  return canUseUtf8Slice && utf8Slice ? utf8Slice.call(bytes, start, end) : toBufferView(bytes, start, end).toString()
 }
 
 /** Whether the decoder drops a leading U+FEFF. It stops doing so once any code has loaded its native addon. */
@@ -196,8 +196,8 @@ function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): 
     // Use a fast path for a value that is just a string, for which `unpack` takes several times as long.
     const at = stringContentOffset(bytes, start, end)
     if (at > 0) return decodeUtf8(bytes, at, end)
-    const source = viewOf(bytes, start, end)
-    const bomStrings = validate(source)
+    const source = toBufferView(bytes, start, end)
+    const bomStrings = validateMessagePack(source)
     if (bomStrings !== undefined)
       return decoder.unpack(bomStrings.length > 0 && decoderStripsBom() ? duplicateBoms(source, bomStrings) : source)
   } catch (error) {

@@ -2,7 +2,7 @@
  * Matches a comment, a string, a colon or a bare word such as a number. Closing delimiters are optional, so that no
  * input is scanned twice.
  */
-const token = new RegExp(
+const tokenPattern = new RegExp(
   [
     String.raw`//.*|/\*[^]*?(?:\*/|$)`,
     ...['"', "'"].map((quote) => String.raw`${quote}[^${quote}\\\r\n]*(?:\\(?:\r\n|[^])[^${quote}\\\r\n]*)*${quote}?`),
@@ -11,12 +11,12 @@ const token = new RegExp(
   'g',
 )
 
-const escape = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
+const escapePattern = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
 /** Escapes that are intended as escapes even in a path or a regular expression. */
 const unambiguousEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
 /** Escapes that may be intended in ordinary text, but in a Windows path are a separator and the start of a name. */
 const ambiguousEscape = /^\\(?:[nrt]|x\w\w)/
-const pathStart = /^(?:[A-Za-z]:|\.\.?)\\/
+const windowsPathStart = /^(?:[A-Za-z]:|\.\.?)\\/
 const pathSettingName = /^(?:data|apps|deployKey|persistShared|socketdir)$/
 /** Settings that all peers must parse identically, regardless of their release. */
 const clusterWideSettingName = /^(?:network|cluster)$/
@@ -38,7 +38,7 @@ export function escapeAmbiguousLiterals(text: string, onWarning: (line: number, 
   }
   let previous = ''
   let name = ''
-  return text.replace(token, (found: string, at: number) => {
+  return text.replace(tokenPattern, (found: string, at: number) => {
     if (found.startsWith('/')) return found
     if (found === ':') name = previous.replaceAll(/["']/g, '')
     previous = found
@@ -56,12 +56,12 @@ export function escapeAmbiguousLiterals(text: string, onWarning: (line: number, 
     note(at, String.raw`a single backslash is read literally; write it as \\, as JSON requires`)
     // A UNC path starts with two backslashes, both of which must be kept.
     const doubled = found.replace(/^(["'])\\\\(?=[\w.-]+\\[^\\])/, String.raw`$1\\\\`)
-    return doubled.replace(escape, (each) => (unambiguousEscape.test(each) ? each : `\\${each}`))
+    return doubled.replace(escapePattern, (each) => (unambiguousEscape.test(each) ? each : `\\${each}`))
   })
 }
 
 function hasBareBackslash(literal: string, name: string): boolean {
-  const suspicious = (literal.match(escape) ?? []).filter((each) => !unambiguousEscape.test(each))
+  const suspicious = (literal.match(escapePattern) ?? []).filter((each) => !unambiguousEscape.test(each))
   if (suspicious.some((each) => !ambiguousEscape.test(each))) return true
-  return suspicious.length > 0 && (pathStart.test(literal.slice(1)) || pathSettingName.test(name))
+  return suspicious.length > 0 && (windowsPathStart.test(literal.slice(1)) || pathSettingName.test(name))
 }

@@ -14,7 +14,7 @@ export function explainPermissionError(error: unknown, directory: string): Permi
   if ((code !== 'EACCES' && code !== 'EPERM') || path === undefined || uid === undefined) return undefined
   // Renaming or removing a file needs access to its directory. In a sticky one, such as /tmp, the code is EPERM.
   const needsParent = code === 'EACCES' && (syscall === 'rename' || syscall === 'unlink')
-  const found = nearestExisting(needsParent ? dirname(path) : path)
+  const found = statNearestExisting(needsParent ? dirname(path) : path)
   if (found === undefined) return undefined
   const { uid: ownerId, mode } = found.stats
   const bits = (mode & 0o7777).toString(8).padStart(3, '0')
@@ -33,11 +33,11 @@ export function explainPermissionError(error: unknown, directory: string): Permi
 }
 
 /** Finds the path or its nearest visible ancestor, which determines access if the path is missing or hidden. */
-function nearestExisting(path: string): { path: string; stats: Stats } | undefined {
+function statNearestExisting(path: string): { path: string; stats: Stats } | undefined {
   try {
     return { path, stats: statSync(path) }
   } catch {
-    return dirname(path) === path ? undefined : nearestExisting(dirname(path))
+    return dirname(path) === path ? undefined : statNearestExisting(dirname(path))
   }
 }
 

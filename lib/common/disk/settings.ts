@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer'
 import * as json5 from 'json5'
 import { redactedError } from '../arguments.js'
 import { TelepathineError } from '../errors.js'
-import { decodeUTF16, readBytes } from './text-files.js'
+import { decodeUTF16, readSmallFile } from './text-files.js'
 import { escapeAmbiguousLiterals } from './literals.js'
 import { throwRedacted } from '../secrets.js'
 import { warnOnce } from '../warnings.js'
@@ -16,13 +16,13 @@ import { warnOnce } from '../warnings.js'
  * @throws TelepathineError `ERR_OPTION`, with the file and line in its message. System errors are rethrown.
  */
 export async function readSettings(path: string, select = (content: unknown): unknown => content): Promise<unknown> {
-  const bytes = await readBytes(path).catch(throwRedacted)
+  const bytes = await readSmallFile(path).catch(throwRedacted)
   const utf16 = decodeUTF16(bytes)
   const isDamaged = utf16 === undefined && !isUtf8(bytes)
   const text = utf16 ?? new TextDecoder().decode(bytes)
   let settings: unknown
   try {
-    settings = select(parse(text, path))
+    settings = select(parseSettings(text, path))
   } catch (error) {
     throw isDamaged ? new TelepathineError('ERR_OPTION', notUTF8Message(bytes, path)) : error
   }
@@ -31,7 +31,7 @@ export async function readSettings(path: string, select = (content: unknown): un
   return settings
 }
 
-function parse(given: string, path: string): unknown {
+function parseSettings(given: string, path: string): unknown {
   const text = escapeAmbiguousLiterals(given, (line, note) =>
     warnOnce(`${path} ${note}`, `${path}, line ${line}: ${note}`),
   )

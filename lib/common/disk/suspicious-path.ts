@@ -11,7 +11,7 @@ import { type Report, reportToAll } from '../warnings.js'
 import { trimAndUnquote } from './text-files.js'
 
 /** Also matches a quoted path after the application has appended to it, or resolved it. A lone `'` is an apostrophe. */
-const quoted = /^"|^'.*'(?:$|[\\/])|[\\/](["']).*\1$/s
+const quotedPathPattern = /^"|^'.*'(?:$|[\\/])|[\\/](["']).*\1$/s
 
 /** Paths that the CLI has already warned about, under the name that the user knows. */
 const warnedPaths = new Set<string>()
@@ -25,7 +25,7 @@ const warnedPaths = new Set<string>()
  */
 export function getPathWarning(setting: string, written: string, path = written): Report | undefined {
   const issues = [
-    quoted.test(written.trim()) && 'quotes',
+    quotedPathPattern.test(written.trim()) && 'quotes',
     written !== written.trim() && 'surrounding whitespace',
     /[\r\n]/.test(written.trim()) && 'line break',
     /^file:/i.test(trimAndUnquote(written).trim()) && 'file: prefix',

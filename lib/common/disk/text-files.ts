@@ -6,7 +6,7 @@ const maxFileBytes = 16 << 20
 
 /** Reads a PEM key or certificates from a file. Use {@link normalizePEM} to normalize the result. */
 export async function readPEM(path: string): Promise<string> {
-  const bytes = await readBytes(path)
+  const bytes = await readSmallFile(path)
   // Comments around the key may be in any encoding, but the key itself is ASCII.
   return decodeUTF16(bytes) ?? bytes.toString('latin1')
 }
@@ -52,7 +52,7 @@ export function trimAndUnquote(text: string): string {
 }
 
 /** Reads a small file, such as a configuration file. */
-export async function readBytes(path: string): Promise<Buffer> {
+export async function readSmallFile(path: string): Promise<Buffer> {
   const chunks: Buffer[] = []
   for await (const chunk of createReadStream(path, { end: maxFileBytes }) as AsyncIterable<Buffer>) chunks.push(chunk)
   const bytes = Buffer.concat(chunks)

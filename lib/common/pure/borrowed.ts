@@ -24,30 +24,30 @@ export function asTransientBytes(bytes: BorrowedBytes): Uint8Array {
 }
 
 /** The byte that overwrites expired loans. It never starts a MessagePack value, and is never a record's flags byte. */
-const poison = 0xc1
+const poisonByte = 0xc1
 
 /**
  * Lends scratch memory. In self-check mode, it lends a copy instead and overwrites it when the loan ends. Code that
  * retains borrowed bytes then fails every time, rather than only when they happen to be reused.
  */
-export class Lender {
-  #lent: Uint8Array | undefined
+export class ScratchMemoryLender {
+  #lentCopy: Uint8Array | undefined
 
   /** Lends out bytes, ending the previous loan. */
   lend(bytes: Uint8Array): BorrowedBytes {
     if (!checks.isOn) return bytes
     const copy = new Uint8Array(bytes)
     this.end()
-    return (this.#lent = copy)
+    return (this.#lentCopy = copy)
   }
 
   /** Whether bytes will be overwritten by `end`. */
   hasLent(bytes: Uint8Array): boolean {
-    return bytes.buffer === this.#lent?.buffer
+    return bytes.buffer === this.#lentCopy?.buffer
   }
 
   end(): void {
-    this.#lent?.fill(poison)
-    this.#lent = undefined
+    this.#lentCopy?.fill(poisonByte)
+    this.#lentCopy = undefined
   }
 }

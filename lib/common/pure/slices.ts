@@ -3,10 +3,10 @@ import { crossings, thresholds } from './thresholds.js'
 /** An interruptible task of any size. It yields after each step, which costs about as much as handling one entry. */
 export type Steps = Generator<undefined, void, undefined>
 
-interface Task {
+interface SlicedTask {
   readonly work: Steps | (() => void)
   readonly subject: string | undefined
-  next: Task | undefined
+  next: SlicedTask | undefined
 }
 
 /**
@@ -17,36 +17,36 @@ interface Task {
  * task is therefore finished by the time `add` returns.
  */
 export class Slices {
-  #first: Task | undefined
-  #last: Task | undefined
+  #firstTask: SlicedTask | undefined
+  #lastTask: SlicedTask | undefined
   /** The number of pending tasks for each subject. */
-  readonly #subjects = new Map<string, number>()
+  readonly #taskCountBySubject = new Map<string, number>()
   #stepsLeft = thresholds.sliceSteps
   #extraSteps = 0
 
   get isIdle(): boolean {
-    return this.#first === undefined
+    return this.#firstTask === undefined
   }
 
   /** Whether a task with this subject is pending. */
   has(subject: string): boolean {
-    return this.#subjects.has(subject)
+    return this.#taskCountBySubject.has(subject)
   }
 
   /** Adds a task. A plain function is a single step, and adds one step to the next slice's budget. */
   add(work: Steps | (() => void), subject?: string): void {
     if (typeof work === 'function') this.extendNextSlice(1)
     this.append(work, subject)
-    if (this.#first === this.#last) this.#runSteps()
+    if (this.#firstTask === this.#lastTask) this.#runSteps()
   }
 
   /** Adds a task without starting it or extending the next slice. */
   append(work: Steps | (() => void), subject?: string): void {
     const task = { work, subject, next: undefined }
-    if (subject !== undefined) this.#subjects.set(subject, (this.#subjects.get(subject) ?? 0) + 1)
-    if (this.#last === undefined) this.#first = task
-    else this.#last.next = task
-    this.#last = task
+    if (subject !== undefined) this.#taskCountBySubject.set(subject, (this.#taskCountBySubject.get(subject) ?? 0) + 1)
+    if (this.#lastTask === undefined) this.#firstTask = task
+    else this.#lastTask.next = task
+    this.#lastTask = task
   }
 
   /**
@@ -71,7 +71,7 @@ export class Slices {
   }
 
   #runSteps(): void {
-    for (let task = this.#first; task !== undefined; task = this.#first) {
+    for (let task = this.#firstTask; task !== undefined; task = this.#firstTask) {
       if (this.#stepsLeft <= 0) return void crossings.sliceSteps++
       const { work } = task
       const before = chargedSteps()
@@ -85,23 +85,23 @@ export class Slices {
     }
   }
 
-  #remove({ subject, next }: Task): void {
-    this.#first = next
-    if (next === undefined) this.#last = undefined
+  #remove({ subject, next }: SlicedTask): void {
+    this.#firstTask = next
+    if (next === undefined) this.#lastTask = undefined
     if (subject === undefined) return
-    const count = (this.#subjects.get(subject) as number) - 1
-    if (count > 0) this.#subjects.set(subject, count)
-    else this.#subjects.delete(subject)
+    const count = (this.#taskCountBySubject.get(subject) as number) - 1
+    if (count > 0) this.#taskCountBySubject.set(subject, count)
+    else this.#taskCountBySubject.delete(subject)
   }
 }
 
 /** Processing this many bytes of a key costs one additional step. */
 export const keyBytesPerStep = 256
-let charged = 0
+let totalChargedSteps = 0
 
 /** Charges additional steps to the running step, so that expensive work ends its slice sooner. */
 export function chargeSteps(steps: number): void {
-  charged += steps
+  totalChargedSteps += steps
 }
 
 /** Charges for reading or writing a key, so that a slice of long keys does not block the event loop. */
@@ -111,7 +111,7 @@ export function chargeKey(bytes: number): void {
 
 /** Returns the total steps charged in this process. Only the increase during a step is meaningful. */
 export function chargedSteps(): number {
-  return charged
+  return totalChargedSteps
 }
 
 /** Runs all remaining steps synchronously. */
@@ -122,6 +122,6 @@ export function runToCompletion(steps: Steps): void {
 /**
  * Whether a scan should yield after this row. Reading a row costs far less than changing it, so a step covers 16 rows.
  */
-export function endsStep(row: number): boolean {
+export function shouldYieldAfterRow(row: number): boolean {
   return row % 16 === 15
 }

@@ -1,15 +1,15 @@
 import { assert } from './checks.js'
 
 /** An item of {@link TimeBuckets}. Both links are undefined while it is in no bucket. */
-export interface Bucketed {
-  previousTimed: Bucketed | undefined
-  nextTimed: Bucketed | undefined
+export interface TimeBucketItem {
+  previousTimed: TimeBucketItem | undefined
+  nextTimed: TimeBucketItem | undefined
 }
 
 /** A bucket and its items form a circular linked list, in insertion order. */
-class Bucket implements Bucketed {
-  previousTimed: Bucketed = this
-  nextTimed: Bucketed = this
+class Bucket implements TimeBucketItem {
+  previousTimed: TimeBucketItem = this
+  nextTimed: TimeBucketItem = this
   readonly number: number
   /** The bucket's index in the heap. */
   at = 0
@@ -26,19 +26,19 @@ class Bucket implements Bucketed {
  * Items are linked intrusively because a `Set` would cost more. Under churn, a `Set` replaces its internal tables, and
  * each old table prevents the next one, and all the items that it held, from being garbage-collected early.
  */
-export class TimeBuckets<T extends Bucketed> {
+export class TimeBuckets<T extends TimeBucketItem> {
   readonly #widthMs: number
   readonly #buckets = new Map<number, Bucket>()
   readonly #heap: Bucket[] = []
   /** The most recently used bucket. It is kept even when empty, or each call in a series would create a new bucket. */
-  #latest: Bucket | undefined
+  #lastUsedBucket: Bucket | undefined
 
   constructor(widthMs: number) {
     this.#widthMs = widthMs
   }
 
   /** The end time of the earliest bucket, or Infinity if there is none. */
-  get firstEnd(): number {
+  get firstBucketEnd(): number {
     const first = this.#firstBucket()
     return first === undefined ? Infinity : first.number * this.#widthMs
   }
@@ -51,7 +51,7 @@ export class TimeBuckets<T extends Bucketed> {
   /** The item must be in no bucket, and `time` must be finite. */
   add(item: T, time: number): void {
     const number = Math.ceil(time / this.#widthMs)
-    const bucket = this.#latest?.number === number ? this.#latest : this.#selectBucket(number)
+    const bucket = this.#lastUsedBucket?.number === number ? this.#lastUsedBucket : this.#selectBucket(number)
     const last = bucket.previousTimed
     item.previousTimed = last
     item.nextTimed = bucket
@@ -66,7 +66,7 @@ export class TimeBuckets<T extends Bucketed> {
     previous.nextTimed = next
     next.previousTimed = previous
     item.previousTimed = item.nextTimed = undefined
-    if (previous === next && next !== this.#latest) this.#drop(next as Bucket)
+    if (previous === next && next !== this.#lastUsedBucket) this.#removeBucket(next as Bucket)
   }
 
   /** Visits the items in the bucket of `time` and in all earlier buckets. `visit` must not add or remove items. */
@@ -75,7 +75,7 @@ export class TimeBuckets<T extends Bucketed> {
     const descend = (at: number): void => {
       const bucket = this.#heap[at]
       if (bucket === undefined || bucket.number > last) return
-      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as Bucketed) visit(item as T)
+      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as TimeBucketItem) visit(item as T)
       descend(2 * at + 1)
       descend(2 * at + 2)
     }
@@ -88,8 +88,8 @@ export class TimeBuckets<T extends Bucketed> {
     for (const [at, bucket] of this.#heap.entries()) {
       assert(this.#buckets.get(bucket.number) === bucket && bucket.at === at, 'each bucket is found by its number')
       assert(at === 0 || (this.#heap[(at - 1) >> 1] as Bucket).number < bucket.number, 'the buckets form a heap')
-      assert(bucket.nextTimed !== bucket || bucket === this.#latest, 'only the latest bucket is empty')
-      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as Bucketed, held++) {
+      assert(bucket.nextTimed !== bucket || bucket === this.#lastUsedBucket, 'only the latest bucket is empty')
+      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as TimeBucketItem, held++) {
         const isLinked = item.nextTimed?.previousTimed === item && item.previousTimed?.nextTimed === item
         assert(isLinked, 'the timers of a bucket form a ring')
       }
@@ -110,17 +110,17 @@ export class TimeBuckets<T extends Bucketed> {
       this.#buckets.set(number, (bucket = new Bucket(number)))
       this.#siftIntoHeap(bucket, this.#heap.length)
     }
-    return (this.#latest = bucket)
+    return (this.#lastUsedBucket = bucket)
   }
 
   #dropLatestIfEmpty(): void {
-    const latest = this.#latest
+    const latest = this.#lastUsedBucket
     if (latest === undefined || latest.nextTimed !== latest) return
-    this.#latest = undefined
-    this.#drop(latest)
+    this.#lastUsedBucket = undefined
+    this.#removeBucket(latest)
   }
 
-  #drop(bucket: Bucket): void {
+  #removeBucket(bucket: Bucket): void {
     this.#buckets.delete(bucket.number)
     const last = this.#heap.pop() as Bucket
     if (last !== bucket) this.#siftIntoHeap(last, bucket.at)

@@ -86,15 +86,15 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
 }
 
 /** Captured at load time, because some fake timer libraries also replace the module's export. */
-const realTimeout = systemTimeout
+const realSetTimeout = systemTimeout
 
 /** Whether a test has replaced the timers behind this clock. They may never fire. */
 export function hasFakeTimers(clock: Clock): boolean {
-  return clock === systemClock && setTimeout !== realTimeout && !setsRealTimers()
+  return clock === systemClock && setTimeout !== realSetTimeout && !createsRealTimers()
 }
 
 /** True if a tracing agent wraps `setTimeout`. False for fake timers, and if the runtime does not list timers. */
-function setsRealTimers(): boolean {
+function createsRealTimers(): boolean {
   const before = countRealTimers()
   const timer = setTimeout(() => undefined, 1)
   const after = countRealTimers()
@@ -133,7 +133,7 @@ export interface TimeSources {
 export class SuspendAwareTime {
   readonly #sources: TimeSources
   #suspendedMs = 0
-  #checkAt = 0
+  #nextWallCheckAt = 0
   /** Offsets of the other clocks from the monotonic one, at the last suspected suspend. */
   #wallOffsetMs: number
   #bootOffsetMs: number
@@ -147,14 +147,14 @@ export class SuspendAwareTime {
 
   now(): number {
     const monotonic = this.#sources.monotonic()
-    if (monotonic >= this.#checkAt) {
-      this.#checkAt = monotonic + wallCheckIntervalMs
-      if (Math.abs(this.#sources.wall() - monotonic - this.#wallOffsetMs) > minSuspendMs) this.#addSuspend(monotonic)
+    if (monotonic >= this.#nextWallCheckAt) {
+      this.#nextWallCheckAt = monotonic + wallCheckIntervalMs
+      if (Math.abs(this.#sources.wall() - monotonic - this.#wallOffsetMs) > minSuspendMs) this.#recordSuspend(monotonic)
     }
     return monotonic + this.#suspendedMs
   }
 
-  #addSuspend(monotonic: number): void {
+  #recordSuspend(monotonic: number): void {
     this.#wallOffsetMs = this.#sources.wall() - monotonic
     const bootOffsetMs = this.#sources.sinceBoot() - monotonic
     const suspendedMs = bootOffsetMs - this.#bootOffsetMs
@@ -164,7 +164,7 @@ export class SuspendAwareTime {
   }
 }
 
-const time = new SuspendAwareTime({
+const suspendAwareTime = new SuspendAwareTime({
   monotonic: () => performance.now(),
   wall: () => Date.now(),
   sinceBoot: () => uptime() * 1_000,
@@ -172,7 +172,7 @@ const time = new SuspendAwareTime({
 
 /** The system clock. A timer from `after` may serve many requests, so it runs outside any request's async context. */
 export const systemClock: Clock = {
-  now: () => time.now(),
+  now: () => suspendAwareTime.now(),
   wall: () => Date.now(),
   after(ms, run) {
     const timer = setTimeout(outsideRequest, ms, run)

@@ -2,18 +2,18 @@ import { TimeBuckets } from '../pure/time-buckets.js'
 import { type Clock, maxTimerDelayMs } from './clock.js'
 
 /** An item with a deadline. {@link Deadlines} links it into a list. */
-export interface Timed {
+export interface DeadlineItem {
   /** The deadline, on the clock of the {@link Deadlines}, or Infinity if there is none. */
   readonly dueAt: number
-  previousTimed: Timed | undefined
-  nextTimed: Timed | undefined
+  previousTimed: DeadlineItem | undefined
+  nextTimed: DeadlineItem | undefined
 }
 
 /**
  * Reports items whose deadline has passed, using a single timer for all of them. It is optimized for adding and
  * removing, because most calls finish long before their deadline.
  */
-export class Deadlines<T extends Timed> {
+export class Deadlines<T extends DeadlineItem> {
   readonly #clock: Clock
   readonly #onDue: (item: T) => void
   readonly #items: TimeBuckets<T>
@@ -31,7 +31,7 @@ export class Deadlines<T extends Timed> {
   add(item: T): void {
     if (item.dueAt === Infinity || item.nextTimed !== undefined) return
     this.#items.add(item, item.dueAt)
-    if (item.dueAt < this.#wakeAt) this.#schedule(item.dueAt)
+    if (item.dueAt < this.#wakeAt) this.#scheduleTimer(item.dueAt)
   }
 
   /** Removes an item, if it is there. */
@@ -46,7 +46,7 @@ export class Deadlines<T extends Timed> {
     this.#wakeAt = Infinity
   }
 
-  #schedule(at: number): void {
+  #scheduleTimer(at: number): void {
     this.#cancelTimer?.()
     this.#wakeAt = at
     const delayMs = Math.min(Math.max(0, Math.ceil(at - this.#clock.now())), maxTimerDelayMs)
@@ -54,8 +54,8 @@ export class Deadlines<T extends Timed> {
       this.#wakeAt = Infinity
       this.#cancelTimer = undefined
       this.#reportDue(this.#clock.now())
-      const next = this.#earliest()
-      if (next < this.#wakeAt) this.#schedule(next)
+      const next = this.#earliestDeadline()
+      if (next < this.#wakeAt) this.#scheduleTimer(next)
     })
   }
 
@@ -73,7 +73,7 @@ export class Deadlines<T extends Timed> {
     }
   }
 
-  #earliest(): number {
+  #earliestDeadline(): number {
     let earliest = Infinity
     this.#items.visitUntil(this.#items.first?.dueAt ?? 0, ({ dueAt }) => (earliest = Math.min(earliest, dueAt)))
     return earliest

@@ -14,21 +14,21 @@ const recoveryTickMs = 10
  * first.
  */
 export class StallDetector {
-  readonly #pulse: TimerCoalescer
+  readonly #coalescer: TimerCoalescer
   readonly #clock: Clock
   readonly #onStall: (() => void) | undefined
   /** The time of the last tick, or Infinity while the detector is stopped. */
-  #tickedAt = Infinity
-  #ticksLeft = 0
+  #lastTickAt = Infinity
+  #recoveryTicksLeft = 0
   #recovery: Promise<void> | undefined
   #resolveRecovery: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
   /** @param onStall called when a stall is detected */
-  constructor(pulse: TimerCoalescer, onStall?: () => void) {
+  constructor(coalescer: TimerCoalescer, onStall?: () => void) {
     this.#onStall = onStall
-    this.#pulse = pulse
-    this.#clock = pulse.clock
+    this.#coalescer = coalescer
+    this.#clock = coalescer.clock
   }
 
   start(): void {
@@ -38,15 +38,15 @@ export class StallDetector {
   /** Stops the detector, and releases any senders that are waiting for recovery. */
   stop(): void {
     this.#cancelTimer?.()
-    this.#tickedAt = Infinity
+    this.#lastTickAt = Infinity
     this.#endRecovery()
   }
 
   /** Shortly after a stall, returns a promise that resolves when sending is safe again. Otherwise undefined. */
   recovery(): Promise<void> | undefined {
-    if (this.#clock.now() - this.#tickedAt < stallThresholdMs) return this.#recovery
+    if (this.#clock.now() - this.#lastTickAt < stallThresholdMs) return this.#recovery
     // Another stall doesn't extend the recovery, or a process that is always busy would never send.
-    if (this.#recovery === undefined) this.#ticksLeft = recoveryTicks
+    if (this.#recovery === undefined) this.#recoveryTicksLeft = recoveryTicks
     this.#recovery ??= new Promise((resolve) => (this.#resolveRecovery = resolve))
     this.#schedule()
     this.#onStall?.()
@@ -55,13 +55,13 @@ export class StallDetector {
 
   #schedule(): void {
     this.#cancelTimer?.()
-    this.#tickedAt = this.#clock.now()
+    this.#lastTickAt = this.#clock.now()
     const tick = (): void => {
-      if (this.recovery() !== undefined && --this.#ticksLeft === 0) this.#endRecovery()
+      if (this.recovery() !== undefined && --this.#recoveryTicksLeft === 0) this.#endRecovery()
       this.#schedule()
     }
     this.#cancelTimer =
-      this.#recovery === undefined ? this.#pulse.after(tickMs, tick) : this.#clock.after(recoveryTickMs, tick)
+      this.#recovery === undefined ? this.#coalescer.after(tickMs, tick) : this.#clock.after(recoveryTickMs, tick)
   }
 
   #endRecovery(): void {

@@ -63,7 +63,7 @@ export class TimerCoalescer {
   /** Runs the timers that are due, because the peer is awake. The caller promises to call again by `nextAt`. */
   notifyAwake(now: number, nextAt = Infinity): void {
     this.#nextWakeAt = nextAt
-    if (now >= this.#earliestAt || nextAt > this.#wakeNeededBy) this.#runDue(now)
+    if (now >= this.#earliestAt || nextAt > this.#wakeNeededBy) this.#fireDueTimers(now)
     this.lastAwakeAt = now
   }
 
@@ -73,10 +73,10 @@ export class TimerCoalescer {
     for (const timer of this.#timers) this.#schedule(timer, this.clock.now())
   }
 
-  #runDue(now: number): void {
+  #fireDueTimers(now: number): void {
     this.#earliestAt = this.#wakeNeededBy = Infinity
     for (const timer of this.#timers) {
-      if (timer.earliestAt <= now) this.#run(timer)
+      if (timer.earliestAt <= now) this.#fireTimer(timer)
       else this.#schedule(timer, now)
     }
   }
@@ -85,10 +85,10 @@ export class TimerCoalescer {
     this.#earliestAt = Math.min(this.#earliestAt, timer.earliestAt)
     if (timer.cancelTimer !== undefined) return
     if (timer.latestAt >= this.#nextWakeAt) this.#wakeNeededBy = Math.min(this.#wakeNeededBy, timer.latestAt)
-    else timer.cancelTimer = this.clock.after(Math.max(0, timer.latestAt - now), () => this.#run(timer))
+    else timer.cancelTimer = this.clock.after(Math.max(0, timer.latestAt - now), () => this.#fireTimer(timer))
   }
 
-  #run(timer: CoalescedTimer): void {
+  #fireTimer(timer: CoalescedTimer): void {
     this.#cancel(timer)
     timer.run()
   }

@@ -69,7 +69,7 @@ async function parseCron(written: string, timeZone: string, wall: number): Promi
 }
 
 /** The highest value of each field, from the seconds to the year. */
-const fieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
+const cronFieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
 
 /**
  * Expands steps such as `0/15` to ranges such as `0-59/15`. If a schedule used the short form, peers on 1.1.0 wouldn't
@@ -78,7 +78,7 @@ const fieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
 function expandCronSteps(cron: string): string {
   let at = cron.trim().split(/\s+/).length === 5 ? 1 : 0
   return cron.replaceAll(/\S+/g, (field) => {
-    const max = fieldMaxima[at++]
+    const max = cronFieldMaxima[at++]
     return field.replaceAll(/(?<=^\+?|,)(\w*)\//g, (_, first: string) => (first === '' ? '*/' : `${first}-${max}/`))
   })
 }

@@ -33,11 +33,11 @@ const throughputSeries: readonly Series[] = [
  * The allowed intervals between grid lines. They are integers, because fractions would give several lines the same
  * rounded label.
  */
-const valueSteps = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat()
-const secondSteps = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 21_600, 86_400]
+const valueAxisSteps = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat()
+const timeAxisStepSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 21_600, 86_400]
 
 /** A chart of the bytes that this peer sends, by traffic class. */
-export function Traffic() {
+export function TrafficChart() {
   const { history } = useFeed('history', 'status').mirror
   return (
     <Chart title="Outbound traffic" unit="per second" lines={trafficSeries} format={formatBytes} history={history} />
@@ -45,7 +45,7 @@ export function Traffic() {
 }
 
 /** A chart of the latency from `set` on a key's owner until the key arrives at this peer. */
-export function Lag() {
+export function LagChart() {
   const { history } = useFeed('history', 'status').mirror
   return (
     <Chart
@@ -59,7 +59,7 @@ export function Lag() {
 }
 
 /** A chart of the completed and failed attempts per second for one job name (see `JobSample`). */
-export function Throughput({ name }: { readonly name: string }) {
+export function ThroughputChart({ name }: { readonly name: string }) {
   const history = useFeed('history').jobSamples.get(name) ?? []
   return (
     <Chart
@@ -169,7 +169,7 @@ function buildPlotOptions(
         grid: { show: false },
         size: 24,
         space: 60,
-        incrs: secondSteps,
+        incrs: timeAxisStepSeconds,
         values: (_, times) => times.map((at) => formatTime(at * 1e3)),
       },
       {
@@ -177,7 +177,7 @@ function buildPlotOptions(
         grid,
         size: 58,
         space: 26,
-        incrs: valueSteps,
+        incrs: valueAxisSteps,
         values: (_, values) => values.map((value) => (value === 0 ? '0' : format(value))),
       },
     ],

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { escapeInvisible } from '../data/format.js'
-import { useFeed, useShared } from '../data/hooks.js'
+import { useFeed, useSharedState } from '../data/hooks.js'
 import { type RequestResult, request } from '../data/request.js'
 
 /** Returns whether this page has write access to the peer. If it doesn't, `reason` explains why to the user. */
@@ -60,7 +60,7 @@ export function ActionForm({
  * successful request.
  */
 export function useActions(done?: () => void) {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   return (method: string, path: string, json?: unknown) => async (): Promise<RequestResult> => {
     const result = await request(feed, method, path, json)
     if (!result.isOk) return result
@@ -99,7 +99,7 @@ export function readFormFields({ currentTarget }: SubmitEvent): (name: string) =
  * writable.
  */
 export function TokenControl() {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const { mirror, status, wasTokenRejected } = useFeed('status')
   const [isOpen, setOpen] = useState(false)
   const { self } = mirror

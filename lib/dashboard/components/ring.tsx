@@ -1,7 +1,7 @@
 import type { PeerRow, MembershipUpdateRow } from '../../http/live/protocol.js'
-import { shortNames } from '../data/diagnosis.js'
+import { createNameShortener } from '../data/diagnosis.js'
 import { formatCount, formatList } from '../data/format.js'
-import { useFeed, useShared } from '../data/hooks.js'
+import { useFeed, useSharedState } from '../data/hooks.js'
 import { StateShape } from './text.js'
 
 /** `size` is the width and height of the drawing, and `radius` is the radius of the ring. */
@@ -15,7 +15,7 @@ const lineHeight = 13
 /** An upper bound on the width of a character in a label. */
 const characterWidth = 7
 /** If there are more suspicions than this, their lines are drawn faintly. */
-const maxStrongChords = 60
+const maxOpaqueSuspicionLines = 60
 
 /** A peer's position in the drawing. */
 interface PeerPosition {
@@ -29,13 +29,13 @@ interface PeerPosition {
  * Draws the peers in ring order. Each peer that the local peer observes has a halo that grows with phi. A line connects
  * an observer to each peer that it suspects or has declared dead.
  */
-export function Ring() {
+export function PeerRing() {
   const { mirror } = useFeed('peers', 'rumours', 'status')
-  const { selectedPeer, selectPeer } = useShared()
+  const { selectedPeer, selectPeer } = useSharedState()
   const { self } = mirror
   const peers = [...mirror.peers.values()].sort((a, b) => a.place - b.place)
   const positions = new Map(peers.map((peer, i) => [peer.key, positionOnRing(peer, (i / peers.length) * 2 * Math.PI)]))
-  const short = shortNames(peers.map(({ key }) => key))
+  const short = createNameShortener(peers.map(({ key }) => key))
   const labelled = new Set(peersToLabel(peers, self?.name, selectedPeer))
   const named = [...positions.values()].filter(({ peer }) => labelled.has(peer.key))
   const dot = Math.max(3, Math.min(8, 260 / peers.length))
@@ -57,9 +57,9 @@ export function Ring() {
   return (
     <svg class="ring" viewBox={`${-margin} 0 ${size + 2 * margin} ${size}`} role="img" aria-label={summary}>
       <circle class="track" cx={size / 2} cy={size / 2} r={radius} />
-      <g class={mirror.rumours.size > maxStrongChords ? 'many' : ''}>
+      <g class={mirror.rumours.size > maxOpaqueSuspicionLines ? 'many' : ''}>
         {[...mirror.rumours.values()].map((update) => (
-          <Chord key={update.key} update={update} positions={positions} />
+          <SuspicionLine key={update.key} update={update} positions={positions} />
         ))}
       </g>
       {[...positions.values()].map((position) => {
@@ -148,7 +148,7 @@ function truncateLabel(text: string): string {
 }
 
 /** A line from an observer to the peer that it suspects or has declared dead. */
-function Chord({
+function SuspicionLine({
   update,
   positions,
 }: {

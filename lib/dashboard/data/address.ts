@@ -2,11 +2,11 @@
  * The base URL of the peer's routes. It is derived from the page's URL, because a proxy can serve the page under any
  * path.
  */
-const base = new URL(location.pathname.endsWith('/') ? '.' : `${location.pathname}/`, location.href)
+const baseURL = new URL(location.pathname.endsWith('/') ? '.' : `${location.pathname}/`, location.href)
 
 /** Returns the absolute URL of a route. */
 export function routeURL(path: string, protocol: 'http' | 'ws' = 'http'): URL {
-  const address = new URL(path.replace(/^\//, './'), base)
+  const address = new URL(path.replace(/^\//, './'), baseURL)
   if (protocol === 'ws') address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
   return address
 }

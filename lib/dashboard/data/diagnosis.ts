@@ -1,7 +1,7 @@
 import type { PeerRow, ProblemRow, SeedRejectionRow, MembershipUpdateRow } from '../../http/live/protocol.js'
 import type { Mirror } from '../../http/live/mirror.js'
 import { formatTime, plural, formatList, escapeInvisible } from './format.js'
-import { type QueueFinding, queueFindings } from './queue-health.js'
+import { type QueueFinding, findQueueProblems } from './queue-health.js'
 
 /** A summary of a cluster's health, as sentences for operators. The most severe problem comes first. */
 export interface Diagnosis {
@@ -38,7 +38,7 @@ export function diagnoseMirror({
   if (!self) return undefined
   const rows = <Row>(table: ReadonlyMap<string, Row>): Row[] => [...table.values()]
   const cluster = diagnose(self.name, rows(peers), rows(rumours), rows(refusals), rows(problems))
-  const findings = queueFindings(queue, rows(queues))
+  const findings = findQueueProblems(queue, rows(queues))
   return findings.length > 0 && cluster.level === 'good'
     ? { level: 'warn', lines: [], findings }
     : { ...cluster, findings }
@@ -59,9 +59,9 @@ export function diagnose(
     ...refusals.slice(0, maxSentences).map(({ key, reason }) => {
       return `Seed ${escapeInvisible(key)} rejected this peer: ${escapeInvisible(reason)}.`
     }),
-    ...deadLines(known, dead),
-    ...problemLines(self, problems),
-    ...suspects.slice(0, maxSentences).map(({ key }) => suspectLine(key, self, rumours)),
+    ...describeDeadPeers(known, dead),
+    ...describeProblems(self, problems),
+    ...suspects.slice(0, maxSentences).map(({ key }) => describeSuspect(key, self, rumours)),
     ...(suspects.length > maxSentences ? [`${suspects.length - maxSentences} more peers are suspected.`] : []),
     ...peers
       .flatMap(({ key, state, muteSince }) => {
@@ -70,7 +70,7 @@ export function diagnose(
         return `${escapeInvisible(key)} has not responded on its connection since ${formatTime(muteSince)}.`
       })
       .slice(0, maxSentences),
-    ...selfLines(self, rumours),
+    ...describeReportsAboutSelf(self, rumours),
   ]
   if (dead.length > 0 || (refusals.length > 0 && known.length < 2)) return { level: 'bad', lines }
   if (lines.length > 0) return { level: 'warn', lines }
@@ -79,7 +79,7 @@ export function diagnose(
 }
 
 /** Describes the first problem of each kind. A peer's details panel lists all of its problems. */
-function problemLines(self: string, problems: readonly ProblemRow[]): string[] {
+function describeProblems(self: string, problems: readonly ProblemRow[]): string[] {
   const firsts = problems.filter(({ kind }, at) => problems.findIndex((other) => other.kind === kind) === at)
   return firsts.map(({ peer, kind, cause, remedy }) => {
     const others = new Set(problems.filter((other) => other.kind === kind).map((other) => other.peer))
@@ -89,7 +89,7 @@ function problemLines(self: string, problems: readonly ProblemRow[]): string[] {
   })
 }
 
-function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[] {
+function describeDeadPeers(known: readonly PeerRow[], dead: readonly PeerRow[]): string[] {
   if (dead.length === 0) return []
   const names = formatList(dead.map(({ key }) => escapeInvisible(key)))
   const lines = [`${dead.length} of ${plural(known.length, 'peer')} dead: ${names}.`]
@@ -102,7 +102,7 @@ function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[
   for (const [host, all] of deadHosts.slice(0, maxSentences)) {
     lines.push(`All ${all.length} peers on host ${escapeInvisible(host)} are dead.`)
   }
-  const group = largestGroup(dead)
+  const group = findLargestFailureGroup(dead)
   const [first] = group
   const isLarge = group.length >= Math.max(minGroupSize, known.length * minGroupFraction)
   if (first && isLarge && deadHosts.length === 0) {
@@ -113,7 +113,7 @@ function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[
 }
 
 /** Returns the largest group of peers that failed within `failureWindowMs` of each other, in order of failure. */
-function largestGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
+function findLargestFailureGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
   const sorted = [...dead].sort((a, b) => a.since - b.since)
   let best: readonly PeerRow[] = []
   let from = 0
@@ -124,14 +124,14 @@ function largestGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
   return best
 }
 
-function suspectLine(peer: string, self: string, rumours: readonly MembershipUpdateRow[]): string {
+function describeSuspect(peer: string, self: string, rumours: readonly MembershipUpdateRow[]): string {
   const by = rumours.filter(({ about, verdict, stands }) => about === peer && verdict === 'suspect' && stands)
   const names = by.map((update) => (update.by === self ? 'this peer' : escapeInvisible(update.by)))
   return `${escapeInvisible(peer)} is suspected${names.length > 0 ? ` by ${formatList(names, 2)}` : ''}.`
 }
 
 /** Describes any suspicions or death declarations that other peers have reported about this peer. */
-function selfLines(self: string, rumours: readonly MembershipUpdateRow[]): string[] {
+function describeReportsAboutSelf(self: string, rumours: readonly MembershipUpdateRow[]): string[] {
   return (
     [
       ['dead', 'was declared dead'],
@@ -151,7 +151,7 @@ export function hostOf(name: string): string {
 }
 
 /** Returns a function that formats these peer names, shortening them to the port if they all have the same host. */
-export function shortNames(names: readonly string[]): (name: string) => string {
+export function createNameShortener(names: readonly string[]): (name: string) => string {
   const isOneHost = new Set(names.map(hostOf)).size <= 1
   return (name) => escapeInvisible(isOneHost ? name.slice(hostOf(name).length) : name)
 }

@@ -11,7 +11,7 @@ import type {
 } from '../../http/live/protocol.js'
 import { routeURL, diagnoseConnection } from './address.js'
 
-const maxEntries = 2_000
+const maxActivityEntries = 2_000
 const maxKeys = 1_000
 /** Maximum number of samples per job name, which covers five minutes. */
 const maxJobSamples = 150
@@ -53,13 +53,13 @@ export class Feed {
   connectionError: string | undefined
   /** Whether `keys` contains every match. If not, the total count has to come from the peer. */
   #hasAllKeys = false
-  #id = 0
+  #lastActivityId = 0
   #subscription: LiveSubscription = { stream: {}, keys: null }
   #socket: WebSocket | undefined
   #retryDelayMs = initialRetryDelayMs
   readonly #listeners = new Map<Topic, Set<() => void>>()
-  readonly #changed = new Set<Topic>()
-  #isNotifying = false
+  readonly #changedTopics = new Set<Topic>()
+  #isNotifyScheduled = false
 
   constructor() {
     this.#connect()
@@ -83,12 +83,12 @@ export class Feed {
   search(keys: KeyQuery | null): void {
     if (keys) this.found = undefined
     else this.keys.clear()
-    this.#subscribe({ keys })
+    this.#updateSubscription({ keys })
   }
 
   /** Sets the filter for activity entries. */
   filter(stream: ActivityQuery): void {
-    this.#subscribe({ stream })
+    this.#updateSubscription({ stream })
   }
 
   /** Reconnects with the given token, or without one if it is undefined. */
@@ -99,7 +99,7 @@ export class Feed {
     this.#connect()
   }
 
-  #subscribe(want: LiveSubscription): void {
+  #updateSubscription(want: LiveSubscription): void {
     this.#subscription = { ...this.#subscription, ...want }
     if (this.status === 'live') this.#socket?.send(JSON.stringify({ type: 'want', want }))
   }
@@ -116,7 +116,7 @@ export class Feed {
       socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: this.#subscription, ...token }))
     })
     socket.addEventListener('message', ({ data }) => {
-      ifCurrent(() => this.#receive(JSON.parse(String(data)) as LiveMessage))
+      ifCurrent(() => this.#handleMessage(JSON.parse(String(data)) as LiveMessage))
     })
     socket.addEventListener('close', ({ code }) => ifCurrent(() => this.#handleClose(code)))
   }
@@ -145,7 +145,7 @@ export class Feed {
     this.#retryDelayMs = Math.min(this.#retryDelayMs * 2, maxRetryDelayMs)
   }
 
-  #receive(message: LiveMessage): void {
+  #handleMessage(message: LiveMessage): void {
     this.receivedAt = performance.now()
     for (const table of this.mirror.apply(message)) this.#notify(table)
     if (message.type === 'snapshot') {
@@ -163,8 +163,8 @@ export class Feed {
     }
     if (stream) {
       // The page assigns its own ids, because the peer's ids repeat after a restart.
-      const numbered = stream.map((entry) => ({ ...entry, id: ++this.#id }))
-      this.activity = [...this.activity, ...numbered].slice(-maxEntries)
+      const numbered = stream.map((entry) => ({ ...entry, id: ++this.#lastActivityId }))
+      this.activity = [...this.activity, ...numbered].slice(-maxActivityEntries)
       this.missed += missed
       this.#notify('stream')
     }
@@ -206,13 +206,13 @@ export class Feed {
   }
 
   #notify(topic: Topic): void {
-    this.#changed.add(topic)
-    if (this.#isNotifying) return
-    this.#isNotifying = true
+    this.#changedTopics.add(topic)
+    if (this.#isNotifyScheduled) return
+    this.#isNotifyScheduled = true
     requestAnimationFrame(() => {
-      this.#isNotifying = false
-      const changed = [...this.#changed]
-      this.#changed.clear()
+      this.#isNotifyScheduled = false
+      const changed = [...this.#changedTopics]
+      this.#changedTopics.clear()
       for (const each of changed) for (const listener of this.#listeners.get(each) ?? []) listener()
     })
   }

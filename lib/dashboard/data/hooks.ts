@@ -15,15 +15,15 @@ export interface SharedState {
 
 export const SharedContext = createContext<SharedState | undefined>(undefined)
 
-export function useShared(): SharedState {
+export function useSharedState(): SharedState {
   const shared = useContext(SharedContext)
-  if (!shared) throw new Error('useShared() needs a SharedContext around the component')
+  if (!shared) throw new Error('useSharedState() needs a SharedContext around the component')
   return shared
 }
 
 /** Returns the feed, and re-renders the component when one of these topics changes. */
 export function useFeed(...topics: readonly Topic[]): Feed {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const [, rerender] = useReducer<number, undefined>((n) => n + 1, 0)
   // `useEffect` would only subscribe after paint, so the view could miss a change in between.
   useLayoutEffect(() => {
@@ -47,7 +47,7 @@ export function usePolling<T>(
   path: string,
   isFinal?: (value: T) => boolean,
 ): readonly [last: T | undefined, reload: () => void, problem?: string] {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const [round, setRound] = useState(0)
   const [last, setLast] = useState<{ readonly path: string; readonly value: T }>()
   const [problem, setProblem] = useState<string>()
@@ -74,7 +74,7 @@ export function usePolling<T>(
 
 /** Returns the current time on the peer's clock, as Unix time in ms. It updates once per second. */
 export function useNow(): number {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const [now, setNow] = useState(feed.now())
   useEffect(() => {
     const timer = setInterval(() => setNow(feed.now()), 1_000)

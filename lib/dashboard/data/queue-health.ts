@@ -13,7 +13,7 @@ export interface QueueFinding {
 }
 
 /** Maximum number of findings of each kind. */
-const maxNames = 3
+const maxFindingsPerKind = 3
 
 /** Returns a link to the Queues view, optionally showing a list of jobs or a single job. */
 export function queuesLink(choice: { name?: string; state?: string; token?: string } = {}): string {
@@ -42,7 +42,7 @@ export function findUnhealthyQueues(rows: readonly QueueRow[]): { dead: QueueRow
 }
 
 /** Returns the queue's problems, if any. Old jobs alone aren't reported, because a backlog may be intentional. */
-export function queueFindings(queue: QueueState | null, rows: readonly QueueRow[]): QueueFinding[] {
+export function findQueueProblems(queue: QueueState | null, rows: readonly QueueRow[]): QueueFinding[] {
   const { dead, unserved } = findUnhealthyQueues(rows)
   return [
     ...(queue?.silentSince ? [{ text: 'The queue is not responding.', link: queuesLink() }] : []),
@@ -57,7 +57,7 @@ export function queueFindings(queue: QueueState | null, rows: readonly QueueRow[
 }
 
 function toFindings(rows: readonly QueueRow[], state: CountedState, one: string, many: string): QueueFinding[] {
-  const named = rows.length > maxNames ? rows.slice(0, maxNames - 1) : rows
+  const named = rows.length > maxFindingsPerKind ? rows.slice(0, maxFindingsPerKind - 1) : rows
   const findings = named.map((row) => ({
     text: `${escapeInvisible(row.key)} has ${formatTotal([row], state)} ${row[state] === 1 ? one : many}.`,
     link: queuesLink({ name: row.key, state }),

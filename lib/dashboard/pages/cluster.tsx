@@ -1,37 +1,37 @@
 import { type PeerRow, type QueueRow, sampleFields } from '../../http/live/protocol.js'
-import { Lag, Traffic } from '../components/charts.js'
+import { LagChart, TrafficChart } from '../components/charts.js'
 import { diagnoseMirror } from '../data/diagnosis.js'
-import { Disputes } from './disputes.js'
+import { SuspicionsPanel } from './disputes.js'
 import { formatBytes, formatCount, formatLag, plural, formatRate, formatAge, escapeInvisible } from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
 import { queuesLink, formatTotal, findUnhealthyQueues } from '../data/queue-health.js'
-import { Peers } from './peers.js'
-import { Ring } from '../components/ring.js'
+import { PeerList } from './peers.js'
+import { PeerRing } from '../components/ring.js'
 import { Panel } from '../components/text.js'
 
 /** The Cluster view. */
 export function ClusterView() {
   return (
     <main class="cluster">
-      <Health />
+      <HealthSummary />
       <div class="key-figures">
         <ClusterStats />
         <QueueStats />
       </div>
       <Panel title="Ring" className="ring-panel" note="each peer monitors its predecessors">
-        <Ring />
+        <PeerRing />
       </Panel>
       <Panel title="Peers" className="peers-panel">
-        <Peers />
+        <PeerList />
       </Panel>
-      <Disputes />
-      <Traffic />
-      <Lag />
+      <SuspicionsPanel />
+      <TrafficChart />
+      <LagChart />
     </main>
   )
 }
 
-function Health() {
+function HealthSummary() {
   const { mirror } = useFeed('peers', 'rumours', 'refusals', 'problems', 'queues', 'status')
   const diagnosis = diagnoseMirror(mirror)
   if (!diagnosis) return null

@@ -1,7 +1,7 @@
 import { useEffect, useState } from 'preact/hooks'
 import type { JobRow, QueueRow } from '../../http/live/protocol.js'
 import { formatCount, formatDateTime, plural } from '../data/format.js'
-import { useShared } from '../data/hooks.js'
+import { useSharedState } from '../data/hooks.js'
 import { readFormFields } from '../components/form.js'
 import { JobList, maxPreviewLength } from '../components/job-item.js'
 import { buildPath, request } from '../data/request.js'
@@ -15,7 +15,7 @@ const maxDeadLetters = 100
  * for the engine's server, so they are only reloaded when their count changes or the user refreshes.
  */
 export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: QueueRow }) {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const [round, setRound] = useState(0)
   const [found, setFound] = useState<{ readonly of: string; readonly letters: readonly JobRow[] | string }>()
   const [isBusy, setBusy] = useState(false)
@@ -69,8 +69,8 @@ interface DiscardFilter {
  * Controls for discarding all of a job name's dead letters, or only the older ones. Shows the count and asks for
  * confirmation first.
  */
-export function DiscardAll({ name, done }: { readonly name: string; readonly done: () => void }) {
-  const { feed } = useShared()
+export function DiscardAllControls({ name, done }: { readonly name: string; readonly done: () => void }) {
+  const { feed } = useSharedState()
   const [step, setStep] = useState<{ text: string; toConfirm?: DiscardFilter; isBusy?: true; isError?: true }>({
     text: '',
   })

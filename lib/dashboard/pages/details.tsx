@@ -1,6 +1,6 @@
 import { formatDateTime, formatBytes, formatCount, formatAge } from '../data/format.js'
-import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { Phi } from './peers.js'
+import { useFeed, useNow, useSharedState } from '../data/hooks.js'
+import { PhiMeter } from './peers.js'
 import { PeerStateBadge, Text } from '../components/text.js'
 
 /**
@@ -11,7 +11,7 @@ const addressPattern = /^(\[[0-9a-f:.]+\]|[a-z0-9][a-z0-9.-]*):\d{1,5}$/i
 /** The details of the selected peer. */
 export function PeerDetails() {
   const { mirror } = useFeed('peers', 'workers', 'problems', 'status')
-  const { selectedPeer, selectPeer, showKeys } = useShared()
+  const { selectedPeer, selectPeer, showKeys } = useSharedState()
   const now = useNow()
   const peer = selectedPeer === undefined ? undefined : mirror.peers.get(selectedPeer)
   if (!peer) return null
@@ -49,7 +49,7 @@ export function PeerDetails() {
         )}
         <dt>Suspicion (φ)</dt>
         <dd>
-          {isSelf ? 'this peer' : <Phi phi={peer.phi} max={mirror.self?.phiThreshold} />}
+          {isSelf ? 'this peer' : <PhiMeter phi={peer.phi} max={mirror.self?.phiThreshold} />}
           {peer.phi !== null && ` of ${mirror.self?.phiThreshold ?? 8}`}
         </dd>
         <dt>Incarnation</dt>

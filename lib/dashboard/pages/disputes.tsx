@@ -1,6 +1,6 @@
 import type { PeerRow, MembershipUpdateRow } from '../../http/live/protocol.js'
 import { plural, formatList, formatAge, escapeInvisible } from '../data/format.js'
-import { useFeed, useNow, useShared } from '../data/hooks.js'
+import { useFeed, useNow, useSharedState } from '../data/hooks.js'
 import { Panel, PeerStateBadge, Text } from '../components/text.js'
 
 /** A peer that, in the last minute, was suspected, was declared dead, or refuted a suspicion. */
@@ -19,10 +19,10 @@ const maxDisputes = 40
 /** Maximum number of peer names shown per verdict. */
 const maxListedPeers = 3
 
-const severity = { alive: 0, left: 0, suspect: 1, dead: 2 } as const
+const stateSeverity = { alive: 0, left: 0, suspect: 1, dead: 2 } as const
 
 /** Compares what peers reported about each other in the last minute with the local peer's view. */
-export function Disputes() {
+export function SuspicionsPanel() {
   const { mirror } = useFeed('rumours', 'peers', 'status')
   const now = useNow()
   const disputes = findDisputes([...mirror.rumours.values()], mirror.peers)
@@ -49,7 +49,7 @@ export function Disputes() {
 }
 
 function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly now: number }) {
-  const { selectPeer } = useShared()
+  const { selectPeer } = useSharedState()
   return (
     <li>
       <div>
@@ -115,7 +115,7 @@ function findDisputes(rumours: readonly MembershipUpdateRow[], peers: ReadonlyMa
     peer: peers.get(name),
     rumours: reports.sort((a, b) => b.at - a.at),
     isOpen: reports.some(({ verdict, stands }) => {
-      return stands && severity[verdict] > severity[peers.get(name)?.state ?? 'dead']
+      return stands && stateSeverity[verdict] > stateSeverity[peers.get(name)?.state ?? 'dead']
     }),
   }))
   return disputes.sort((a, b) => {

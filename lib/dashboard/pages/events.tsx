@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { activityKinds, type ActivityEntry, type ActivityKind } from '../../http/live/protocol.js'
 import { Field, ActionForm } from '../components/form.js'
 import { formatCount, formatPreciseTime } from '../data/format.js'
-import { useFeed, useShared } from '../data/hooks.js'
+import { useFeed, useSharedState } from '../data/hooks.js'
 import { List, type Column } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
 import { Panel, Text } from '../components/text.js'
@@ -112,7 +112,7 @@ export function EventsView({
 }
 
 function SayForm() {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   return (
     <ActionForm
       label="Say"

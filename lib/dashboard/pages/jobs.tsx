@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
 import type { FinishedRows, JobPage, QueueRow } from '../../http/live/protocol.js'
-import { Throughput } from '../components/charts.js'
-import { DiscardAll, NewestDeadLetters } from './dead-letters.js'
+import { ThroughputChart } from '../components/charts.js'
+import { DiscardAllControls, NewestDeadLetters } from './dead-letters.js'
 import { ActionForm, useActions, useWriteAccess } from '../components/form.js'
 import { formatCount, plural } from '../data/format.js'
 import { usePolling } from '../data/hooks.js'
@@ -19,7 +19,7 @@ export function defaultJobState(row: QueueRow): JobState {
 }
 
 /** The panel for one job name, with its throughput, a job list for each state, and a pause button. */
-export function Jobs({
+export function JobNamePanel({
   row,
   wanted,
   close,
@@ -64,7 +64,7 @@ export function Jobs({
         )}
       </p>
       {perSecond !== null && <p>Rate limit: {plural(perSecond, 'job')} per second.</p>}
-      <Throughput name={name} />
+      <ThroughputChart name={name} />
       {!mayWrite ? (
         <p class="faint">Jobs contain private data. {reason}</p>
       ) : (
@@ -90,7 +90,7 @@ export function Jobs({
                   {null}
                 </ActionForm>
               )}
-              <DiscardAll name={name} done={() => setCleanups(cleanups + 1)} />
+              <DiscardAllControls name={name} done={() => setCleanups(cleanups + 1)} />
             </div>
           )}
           <PagedJobList key={`${state} ${cleanups}`} row={row} state={state} />

@@ -1,17 +1,17 @@
 import { useMemo, useState } from 'preact/hooks'
 import type { PeerRow } from '../../http/live/protocol.js'
 import { formatBytes, formatCount, naturalSortKey, formatAge } from '../data/format.js'
-import { useFeed, useNow, useShared } from '../data/hooks.js'
+import { useFeed, useNow, useSharedState } from '../data/hooks.js'
 import { List, sortRows, type Column, type Sorting } from '../components/list.js'
 import { PeerStateBadge, Text } from '../components/text.js'
 
 /** The sort order of peer states, which puts unhealthy peers first. */
-const severity = { suspect: 0, dead: 1, alive: 2, left: 3 } as const
+const stateSortOrder = { suspect: 0, dead: 1, alive: 2, left: 3 } as const
 
 /** The list of all peers, with unhealthy peers first by default. */
-export function Peers() {
+export function PeerList() {
   const { mirror } = useFeed('peers', 'status')
-  const { selectedPeer, selectPeer } = useShared()
+  const { selectedPeer, selectPeer } = useSharedState()
   const now = useNow()
   const [sorting, setSorting] = useState<Sorting>({ id: 'state', isDescending: false })
   const [text, setText] = useState('')
@@ -22,7 +22,7 @@ export function Peers() {
         id: 'state',
         title: 'State',
         cell: ({ state }) => <PeerStateBadge of={state} />,
-        sortBy: ({ state }) => severity[state],
+        sortBy: ({ state }) => stateSortOrder[state],
       },
       {
         id: 'peer',
@@ -41,7 +41,7 @@ export function Peers() {
         id: 'phi',
         title: 'φ',
         sortBy: ({ phi }) => phi ?? -1,
-        cell: ({ phi }) => <Phi phi={phi} max={self?.phiThreshold} />,
+        cell: ({ phi }) => <PhiMeter phi={phi} max={self?.phiThreshold} />,
       },
       { id: 'since', title: 'Duration', cell: ({ since }) => formatAge(now - since), sortBy: ({ since }) => -since },
       {
@@ -95,7 +95,7 @@ export function Peers() {
 }
 
 /** Shows a peer's suspicion level. The bar is full at `max`, the threshold at which the peer is suspected. */
-export function Phi({ phi, max = 8 }: { readonly phi: number | null; readonly max?: number | undefined }) {
+export function PhiMeter({ phi, max = 8 }: { readonly phi: number | null; readonly max?: number | undefined }) {
   if (phi === null)
     return (
       <span class="faint" title="Monitored by other peers">

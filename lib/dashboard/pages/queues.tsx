@@ -5,15 +5,15 @@ import { formatCount, plural, formatList, naturalSortKey, formatAge } from '../d
 import { useFeed, useNow } from '../data/hooks.js'
 import { JobSearch, JobDetails } from './job.js'
 import { queuesLink, formatTotal } from '../data/queue-health.js'
-import { defaultJobState, Jobs } from './jobs.js'
+import { defaultJobState, JobNamePanel } from './jobs.js'
 import { List, sortRows, type Column, type Sorting } from '../components/list.js'
-import { Schedules } from './schedules.js'
+import { ScheduleList } from './schedules.js'
 import { Panel, Text } from '../components/text.js'
 
 /** Size of the sparkline that shows the number of waiting jobs. */
 const [width, height] = [120, 18]
 /** Minimum number of samples that the sparkline's width represents, which is one minute. */
-const minSamples = 30
+const minSparklineSamples = 30
 const noJobs = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
 
 /**
@@ -54,12 +54,12 @@ export function QueuesView({ query }: { readonly query: URLSearchParams }) {
             {...{ empty, columns, sorting, onSort: setSorting }}
           />
           {token === undefined ? (
-            row && <Jobs key={row.key} row={row} wanted={state} close={close} />
+            row && <JobNamePanel key={row.key} row={row} wanted={state} close={close} />
           ) : (
             <JobDetails key={token} token={token} close={close} />
           )}
         </div>
-        <Schedules />
+        <ScheduleList />
         <p class="hint faint">
           Updated every second. A dash means that the queue engine doesn't report the value. A plus sign means that the
           actual count may be higher.
@@ -154,7 +154,7 @@ function buildColumns(history: ReadonlyMap<string, readonly JobSample[]>, now: n
 /** A small line chart, with the latest value on the right. */
 function Sparkline({ values }: { readonly values: readonly number[] }) {
   const peak = Math.max(...values, 0)
-  const step = width / (Math.max(values.length, minSamples) - 1)
+  const step = width / (Math.max(values.length, minSparklineSamples) - 1)
   const points = values.map((value, i) => {
     const x = width - step * (values.length - 1 - i)
     return `${x.toFixed(1)},${(height - 1 - ((height - 2) * value) / Math.max(peak, 1)).toFixed(1)}`

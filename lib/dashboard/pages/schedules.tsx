@@ -6,7 +6,7 @@ import { buildPath } from '../data/request.js'
 import { Text } from '../components/text.js'
 
 /** Lists the schedules in this peer's queue. Renders nothing if there are none. */
-export function Schedules() {
+export function ScheduleList() {
   const [schedules = [], reload] = usePolling<readonly ScheduleRow[]>('/schedules')
   if (schedules.length === 0) return null
   return (

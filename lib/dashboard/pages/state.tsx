@@ -11,7 +11,7 @@ import {
   escapeInvisible,
   escapeInvisibleLines,
 } from '../data/format.js'
-import { useFeed, useNow, useShared } from '../data/hooks.js'
+import { useFeed, useNow, useSharedState } from '../data/hooks.js'
 import { List, sortRows, type Column, type Sorting } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
 import { Panel, Text } from '../components/text.js'
@@ -62,7 +62,7 @@ export function StateView({
         id: 'version',
         title: 'Version',
         sortBy: ({ version }) => version,
-        cell: (row) => (isShared(row.peer) ? '' : formatCount(row.version)),
+        cell: (row) => (isSharedOwner(row.peer) ? '' : formatCount(row.version)),
       },
       {
         id: 'bytes',
@@ -134,7 +134,7 @@ export function StateView({
           />
           {row && <KeyDetails key={chosen} row={row} close={() => setChosen(undefined)} />}
         </div>
-        <SetForm key={parseMapName(peer)} map={parseMapName(peer)} />
+        <SetKeyForm key={parseMapName(peer)} map={parseMapName(peer)} />
       </Panel>
     </main>
   )
@@ -146,13 +146,13 @@ function formatMatchCount(shown: number, found: number): string {
 
 /** Shows the selected key with its full value. */
 function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () => void }) {
-  const { feed } = useShared()
+  const { feed } = useSharedState()
   const { mayWrite } = useWriteAccess()
   const [response, setResponse] = useState<string>()
   const { peer, key, version, text } = row
   const map = parseMapName(peer)
   const path = valuePath(row)
-  const query = isShared(peer) ? '' : `?peer=${encodeURIComponent(peer)}`
+  const query = isSharedOwner(peer) ? '' : `?peer=${encodeURIComponent(peer)}`
   useEffect(() => {
     let isCurrent = true
     void request(feed, 'GET', path + query).then((received) => {
@@ -175,12 +175,12 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
         </button>
       </header>
       <p class="faint">
-        {!isShared(peer) && (
+        {!isSharedOwner(peer) && (
           <>
             set by <Text of={peer} />, version {formatCount(version)}, {formatBytes(row.bytes)}
           </>
         )}
-        {isShared(peer) && <Text of={peer} />}
+        {isSharedOwner(peer) && <Text of={peer} />}
         {by !== undefined && (
           <>
             , set by <Text of={by} />, {formatBytes(row.bytes)}
@@ -195,7 +195,7 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
           {null}
         </ActionForm>
       )}
-      {!isOwn && !isShared(peer) && mayWrite && (
+      {!isOwn && !isSharedOwner(peer) && mayWrite && (
         <p class="faint">
           Only <Text of={peer} /> can change this key.
         </p>
@@ -210,7 +210,7 @@ function parseMapName(owner: string): string | undefined {
 }
 
 /** Whether an owner is a shared data structure rather than a peer. */
-function isShared(owner: string): boolean {
+function isSharedOwner(owner: string): boolean {
   return owner === 'counters' || /^(map|presence) /.test(owner)
 }
 
@@ -218,13 +218,13 @@ function isShared(owner: string): boolean {
 function valuePath({ peer, key }: KeyRow): string {
   const map = parseMapName(peer)
   if (map !== undefined) return buildPath('maps', map, key)
-  if (!isShared(peer)) return buildPath('state', key)
+  if (!isSharedOwner(peer)) return buildPath('state', key)
   return peer === 'counters' ? buildPath('counters') : buildPath('presence', peer.slice('presence '.length))
 }
 
 /** A form that sets a key in a shared map or, without `map`, on the peer that serves the page. */
-function SetForm({ map }: { readonly map: string | undefined }) {
-  const { feed } = useShared()
+function SetKeyForm({ map }: { readonly map: string | undefined }) {
+  const { feed } = useSharedState()
   return (
     <ActionForm
       label="Set"
@@ -256,7 +256,7 @@ function parseValueResponse(
     }
     const { counters = [], names = {} } = response
     if (peer === 'counters') return { value: formatValue(counters.find(({ name }) => name === key)?.value) }
-    if (isShared(peer) && parseMapName(peer) === undefined) return { value: formatValue(names[key]) }
+    if (isSharedOwner(peer) && parseMapName(peer) === undefined) return { value: formatValue(names[key]) }
     return { value: formatValue(response.value), by: response.by }
   } catch {
     return { value: text }

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks'
 import type { AppRow, WorkerRow } from '../../http/live/protocol.js'
 import { Field, ActionForm, useWriteAccess } from '../components/form.js'
 import { compareNames, formatCount, plural, formatRate, formatList, formatDuration } from '../data/format.js'
-import { useFeed, useShared } from '../data/hooks.js'
+import { useFeed, useSharedState } from '../data/hooks.js'
 import { List, type Column } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
 import { ExpandButton, Panel, Text } from '../components/text.js'
@@ -49,7 +49,7 @@ export function WorkView() {
           selectedKey={chosen}
           onSelect={({ id }) => setChosen(id)}
         />
-        <Actions key={app} service={app} />
+        <ServiceActions key={app} service={app} />
         <p class="hint faint">
           Workers report every few seconds while receiving calls, or less often if there are many workers. A dash means
           that no data has been reported.
@@ -231,8 +231,8 @@ function buildPeerRows({ service, workers, apps }: ServiceTableRow): ServiceTabl
 }
 
 /** Forms for sending a task to a service, and for starting or stopping an app. */
-function Actions({ service }: { readonly service: string }) {
-  const { feed } = useShared()
+function ServiceActions({ service }: { readonly service: string }) {
+  const { feed } = useSharedState()
   const { mayWrite, reason } = useWriteAccess()
   if (!mayWrite) return <p class="hint faint">{reason}</p>
   const app = service.startsWith(appPrefix) ? service.slice(appPrefix.length) : ''

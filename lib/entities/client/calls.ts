@@ -42,18 +42,18 @@ export class EntityCaller {
   readonly service: string
   readonly #deps: EntityCallerDeps
   /** The number of pending calls for each key that must keep their order: large calls, and calls made after them. */
-  readonly #ordered = new Map<string, number>()
-  readonly #pending: KeyLimit
+  readonly #orderedCallsByKey = new Map<string, number>()
+  readonly #pendingCalls: KeyLimit
   #serial = 0
 
   constructor(deps: EntityCallerDeps) {
     this.service = getServiceNames(deps.type).calls
     this.#deps = deps
-    this.#pending = new KeyLimit(deps.work.settings.maxPending)
+    this.#pendingCalls = new KeyLimit(deps.work.settings.maxPending)
   }
 
   get pending(): number {
-    return this.#pending.total
+    return this.#pendingCalls.total
   }
 
   nextSerial(): number {
@@ -91,7 +91,7 @@ export class EntityCaller {
     this.checkRunning()
     // During shutdown, the last host only accepts calls from running methods. Other callers could delay it forever.
     if (
-      routes.isLeaving &&
+      routes.isShuttingDown &&
       placement.fallbackHost !== undefined &&
       !placement.hasHost &&
       !(currentHandler() instanceof Invocation)
@@ -101,8 +101,8 @@ export class EntityCaller {
         `${placement.fallbackHost} is stopping, and no other peer hosts ${this.#deps.type}`,
       )
     }
-    if (!this.#pending.hasRoom(key, 1)) {
-      const share = `${this.#pending.getUsage(key)} of them for ${entityLabel(this.#deps.type, key)}`
+    if (!this.#pendingCalls.hasRoom(key, 1)) {
+      const share = `${this.#pendingCalls.getUsage(key)} of them for ${entityLabel(this.#deps.type, key)}`
       throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls in flight, ${share}`)
     }
     const parent = detached ? undefined : currentHandler()
@@ -118,9 +118,10 @@ export class EntityCaller {
     let request = route !== undefined && areSmallPrimitives(args) ? fields : EncodedValue.of(fields, maxPayloadBytes)
     // A large input is sent in fragments, so later calls would overtake it unless they use the same routing key.
     const isLarge = request instanceof EncodedValue && request.bytes.length > maxSmallRequestBytes
-    const select = isLarge || (this.#ordered.size > 0 && this.#ordered.has(key)) ? { key } : undefined
-    if (select !== undefined) this.#countOrdered(key, 1)
-    this.#pending.add(key, 1)
+    const select =
+      isLarge || (this.#orderedCallsByKey.size > 0 && this.#orderedCallsByKey.has(key)) ? { key } : undefined
+    if (select !== undefined) this.#countOrderedCall(key, 1)
+    this.#pendingCalls.add(key, 1)
     try {
       for (let attempt = 1, delayMs = 0; ; attempt++) {
         let now = startedAt
@@ -146,7 +147,7 @@ export class EntityCaller {
         }
         if (typeof reply !== 'object' || reply === null) return reply
         if (reply[0] === ReplyKind.result) return reply[1]
-        if (reply[0] !== ReplyKind.movedReply) throw replyToError(reply, route.peer)
+        if (reply[0] !== ReplyKind.moved) throw replyToError(reply, route.peer)
         routes.invalidate(routeIndex, route)
         this.checkRunning('inFlight')
         // Delay additional retries, because an owner that can't open the entity would otherwise be called in a busy
@@ -154,15 +155,15 @@ export class EntityCaller {
         if (attempt > 1) delayMs = getRetryDelayMs(clock.now() - startedAt)
       }
     } finally {
-      this.#pending.add(key, -1)
-      if (select !== undefined) this.#countOrdered(key, -1)
+      this.#pendingCalls.add(key, -1)
+      if (select !== undefined) this.#countOrderedCall(key, -1)
     }
   }
 
-  #countOrdered(key: string, change: number): void {
-    const count = (this.#ordered.get(key) ?? 0) + change
-    if (count === 0) this.#ordered.delete(key)
-    else this.#ordered.set(key, count)
+  #countOrderedCall(key: string, change: number): void {
+    const count = (this.#orderedCallsByKey.get(key) ?? 0) + change
+    if (count === 0) this.#orderedCallsByKey.delete(key)
+    else this.#orderedCallsByKey.set(key, count)
   }
 
   /** Rewrites a request's error message to name the entity instead of the internal service. */

@@ -30,7 +30,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
   readonly #deps: EntityClientDeps
   readonly #key: string
   readonly #options: ListenOptions
-  readonly #ended = new AbortController()
+  readonly #endController = new AbortController()
   readonly #events: AsyncGenerator<Event, undefined>
   /** The error that the next read throws. */
   #error: CallError | undefined
@@ -51,7 +51,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
     // Most applications never await `ready`, so prevent an unhandled rejection.
     ready.promise.catch(() => undefined)
     this.ready = ready.promise
-    this.#events = this.#read(first)
+    this.#events = this.#readEvents(first)
   }
 
   next(): Promise<IteratorResult<Event>> {
@@ -71,8 +71,8 @@ export class EntityListener<Event> implements EntityEvents<Event> {
     await this.return()
   }
 
-  async *#read(first: Promise<ValueStream | undefined>): AsyncGenerator<Event, undefined> {
-    const { signal } = this.#ended
+  async *#readEvents(first: Promise<ValueStream | undefined>): AsyncGenerator<Event, undefined> {
+    const { signal } = this.#endController
     try {
       for (let stream = await first; stream !== undefined;) {
         for (let bytes; (bytes = await readNext(stream)) !== undefined && !signal.aborted;) {
@@ -90,7 +90,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
   /** Resolves to a stream once the owner has confirmed it, or to undefined if the listener ends first. */
   #connect(): Promise<ValueStream | undefined> {
     const { clock, caller, calls, routes } = this.#deps
-    const { signal } = this.#ended
+    const { signal } = this.#endController
     const routeIndex = getRouteIndex(this.#key)
     const routeRequest = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
     // A listener must not be aborted with the handler that created it.
@@ -124,7 +124,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
   readonly #end = (): void => {
     this.#deps.listeners.delete(this.#end)
     offAbort(this.#options.signal, this.#abort)
-    this.#ended.abort()
+    this.#endController.abort()
   }
 }
 

@@ -1,6 +1,6 @@
 import { offAbort, onAbort } from '../../common/async/abort.js'
 import type { ErrorCode } from '../../common/errors.js'
-import { Deadlines, type Timed } from '../../common/time/deadlines.js'
+import { Deadlines, type DeadlineItem } from '../../common/time/deadlines.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Caller } from '../../work/client/caller.js'
 import { CallError } from '../../work/errors.js'
@@ -38,7 +38,7 @@ export interface RouteRequest {
   readonly delayMs: number
 }
 
-interface Waiter extends Timed {
+interface Waiter extends DeadlineItem {
   readonly serial: number
   found(route: Route): void
   fail(code: ErrorCode, why: string, cause?: unknown): void
@@ -50,7 +50,7 @@ interface Waiter extends Timed {
  */
 export class ShardRouter {
   /** Whether this peer is shutting down, in which case calls don't wait for a new host to appear. */
-  isLeaving = false
+  isShuttingDown = false
   readonly #port: PeerPort
   readonly #caller: Caller
   readonly #type: string
@@ -154,7 +154,7 @@ export class ShardRouter {
           await Promise.resolve()
         }
         this.#routes[routeIndex] = response
-      } else if (proposed === undefined && this.isLeaving) {
+      } else if (proposed === undefined && this.isShuttingDown) {
         const why = `${this.#port.name} is stopping, and no other peer hosts ${this.#type}`
         for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
       } else {

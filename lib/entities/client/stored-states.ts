@@ -2,7 +2,7 @@
 import { CallError } from '../../work/errors.js'
 import { defaultCallTimeoutMs } from '../../work/options.js'
 import type { CallLimits } from '../options.js'
-import { compareKeys, noQueue } from '../placement.js'
+import { compareKeys, noQueueStoreId } from '../placement.js'
 import type { EntityKeys } from '../types.js'
 import { ReplyKind, RequestKind, type AdminMethod, type EntityReply, type EntityRequest } from '../wire.js'
 import { replyToError, isHostUnreachable } from './calls.js'
@@ -23,7 +23,7 @@ export async function listKeys(deps: EntityClientDeps, after: string, limit: num
   for (let isFirst = true; ; isFirst = false) {
     calls.checkRunning()
     if (!isFirst || !placement.hasHost) await routes.find(0, { ...routeRequest, delayMs: isFirst ? 0 : 50 })
-    const isInMemory = placement.store === noQueue
+    const isInMemory = placement.store === noQueueStoreId
     const request: EntityRequest = [RequestKind.keys, after, limit + 1, isInMemory]
     const found = await (isInMemory ? listFromAllHosts : listFromOneHost)(deps, request)
     if (found === undefined) continue
@@ -72,7 +72,7 @@ async function requestKeys(
       : error
   }
   if (reply[0] === ReplyKind.result) return reply[1] as string[]
-  if (reply[0] === ReplyKind.movedReply) return undefined
+  if (reply[0] === ReplyKind.moved) return undefined
   throw replyToError(reply, target)
 }
 

@@ -1,5 +1,5 @@
 import type { Clock } from '../../common/time/clock.js'
-import type { Deadlines, Timed } from '../../common/time/deadlines.js'
+import type { Deadlines, DeadlineItem } from '../../common/time/deadlines.js'
 import type { ClockedSlices } from '../../common/time/clocked-slices.js'
 import type { HandlerRunner } from '../../work/server/runner.js'
 import type { ResolvedDefinition } from '../definition.js'
@@ -24,7 +24,7 @@ export interface HostDeps {
   /** The size of the waiting calls' arguments, by key. */
   readonly heldBytes: KeyLimit
   /** The open entities, by the earliest time their idle timeout can expire. */
-  readonly idleTimers: Pick<Deadlines<Timed & { closeIfIdle(): void }>, 'add' | 'remove'>
+  readonly idleTimers: Pick<Deadlines<DeadlineItem & { closeIfIdle(): void }>, 'add' | 'remove'>
   readonly slices: ClockedSlices
   /** Used to yield after methods have blocked the event loop. */
   readonly runner: Pick<HandlerRunner, 'yieldIfBlocked'>
@@ -53,5 +53,5 @@ export interface ShardContext {
    * `onMissed`.
    */
   endStreams(key: string): void
-  closed(key: string): void
+  handleEntityClosed(key: string): void
 }

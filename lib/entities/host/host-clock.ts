@@ -4,7 +4,7 @@ import type { Clock } from '../../common/time/clock.js'
 export class HostClock implements Clock {
   readonly #clock: Clock
   /** The cancel functions of the pending timers, or undefined after {@link end} has been called. */
-  #cancels: Set<() => void> | undefined = new Set()
+  #cancelCallbacks: Set<() => void> | undefined = new Set()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -28,12 +28,12 @@ export class HostClock implements Clock {
 
   /** Cancels all pending timers, and ignores any that are set later. */
   end(): void {
-    for (const cancel of this.#cancels ?? []) cancel()
-    this.#cancels = undefined
+    for (const cancel of this.#cancelCallbacks ?? []) cancel()
+    this.#cancelCallbacks = undefined
   }
 
   #track(set: (fire: () => void) => () => void, run: () => void): () => void {
-    const cancels = this.#cancels
+    const cancels = this.#cancelCallbacks
     if (cancels === undefined) return () => undefined
     const cancel = set(() => {
       cancels.delete(cancel)

@@ -34,8 +34,8 @@ export class KeepOpenManager {
   readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentOperations })
   /** The shards whose entities are currently being opened. */
   readonly #scanningShards = new Set<Shard>()
-  #dueAt = Infinity
-  #wokenAt = 0
+  #nextScanAt = Infinity
+  #lastWakeAt = 0
   #cancelTimer: (() => void) | undefined
   #isScanning = false
   #isEnded = false
@@ -46,8 +46,8 @@ export class KeepOpenManager {
 
   /** Schedules a scan. Called when the hosts have changed or a keep-open entity has closed. */
   wake(): void {
-    this.#wokenAt = this.#deps.clock.now()
-    this.#schedule(debounceMs)
+    this.#lastWakeAt = this.#deps.clock.now()
+    this.#scheduleScan(debounceMs)
   }
 
   end(): void {
@@ -55,14 +55,14 @@ export class KeepOpenManager {
     this.#cancelTimer?.()
   }
 
-  #schedule(ms: number): void {
+  #scheduleScan(ms: number): void {
     const { clock } = this.#deps
     const dueAt = clock.now() + ms
-    if (this.#isEnded || dueAt >= this.#dueAt) return
+    if (this.#isEnded || dueAt >= this.#nextScanAt) return
     this.#cancelTimer?.()
-    this.#dueAt = dueAt
+    this.#nextScanAt = dueAt
     this.#cancelTimer = clock.after(ms, () => {
-      this.#dueAt = Infinity
+      this.#nextScanAt = Infinity
       if (this.#isScanning) this.#retry()
       else void this.#scan()
     })
@@ -70,14 +70,14 @@ export class KeepOpenManager {
 
   /** Retries with backoff. The delay is a tenth of the time since the last wake-up. */
   #retry(): void {
-    this.#schedule(Math.min(Math.max(debounceMs, (this.#deps.clock.now() - this.#wokenAt) / 10), scanIntervalMs))
+    this.#scheduleScan(Math.min(Math.max(debounceMs, (this.#deps.clock.now() - this.#lastWakeAt) / 10), scanIntervalMs))
   }
 
   async #scan(): Promise<void> {
     this.#isScanning = true
-    const isDone = await this.#claimAll().catch(() => false)
+    const isDone = await this.#claimKeepOpenShards().catch(() => false)
     this.#isScanning = false
-    if (isDone) this.#schedule(scanIntervalMs)
+    if (isDone) this.#scheduleScan(scanIntervalMs)
     else this.#retry()
   }
 
@@ -85,7 +85,7 @@ export class KeepOpenManager {
    * Claims the shards that are assigned to this host and have keep-open entities. Resolves to whether it now owns all
    * of them.
    */
-  async #claimAll(): Promise<boolean> {
+  async #claimKeepOpenShards(): Promise<boolean> {
     const { store, isAssigned, locate } = this.#deps
     const claim = async (index: number): Promise<boolean> => {
       const shard = await this.#runLimited(() => locate(index))

@@ -1,14 +1,14 @@
 import type { Report } from '../../common/warnings.js'
-import { type HostAdvert, noQueue, type Placement, standbyMarker } from '../placement.js'
+import { type HostAdvertisement, noQueueStoreId, type Placement, standbyMarker } from '../placement.js'
 
 /**
  * Creates the warning for a host that has seen hosts with a different queue. Startup order decides which hosts serve
  * the entities, so the warning doesn't claim that either queue is the right one.
  */
-export function otherQueueWarning(
+export function createOtherQueueWarning(
   name: string,
   type: string,
-  own: HostAdvert,
+  own: HostAdvertisement,
   placement: Placement,
 ): Report | undefined {
   const [other] = placement.hostsWithOtherStore(own)
@@ -25,8 +25,8 @@ export function otherQueueWarning(
   }
 }
 
-function describeDifference(own: HostAdvert, other: HostAdvert): string {
-  if (other.store === noQueue) return 'is a host without a queue'
-  if (own.store === noQueue) return 'is a host with a queue, but this host has none'
+function describeDifference(own: HostAdvertisement, other: HostAdvertisement): string {
+  if (other.store === noQueueStoreId) return 'is a host without a queue'
+  if (own.store === noQueueStoreId) return 'is a host with a queue, but this host has none'
   return `is a host with ${own.store === other.store ? 'a different copy of its database' : 'a different queue'}`
 }

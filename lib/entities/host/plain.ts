@@ -4,10 +4,10 @@
 
 type Fields = Record<string, unknown>
 
-export function isPlain(value: unknown): boolean {
+export function isPlainData(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return true
-  if (Array.isArray(value)) return value.every(isPlain)
-  return isPlainObject(value) && Object.values(value).every(isPlain)
+  if (Array.isArray(value)) return value.every(isPlainData)
+  return isPlainObject(value) && Object.values(value).every(isPlainData)
 }
 
 export function clonePlain(plain: unknown): unknown {

@@ -12,7 +12,7 @@ export type Outcome = EntityReply | EncodedValue | string | number | boolean | n
 export const noResult = EncodedValue.of(undefined, Infinity)
 
 /** @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE` */
-export function resultReply({ maxPayloadBytes }: HostDeps, result: unknown): Outcome {
+export function createResultReply({ maxPayloadBytes }: HostDeps, result: unknown): Outcome {
   if (typeof result === 'number' || typeof result === 'boolean' || result === null) return result
   if (result === undefined) return noResult
   // A string is immutable, so it doesn't have to be encoded now if it is certain to fit within the limit.
@@ -20,7 +20,7 @@ export function resultReply({ maxPayloadBytes }: HostDeps, result: unknown): Out
   return EncodedValue.of(typeof result === 'object' ? [ReplyKind.result, result] : result, maxPayloadBytes)
 }
 
-export function errorReply({ maxPayloadBytes, stacks }: HostDeps, thrown: unknown): Outcome {
+export function createErrorReply({ maxPayloadBytes, stacks }: HostDeps, thrown: unknown): Outcome {
   const record = toErrorRecord(thrown, stacks)
   if (record.code === 'ERR_DENIED' && thrown instanceof TelepathineError && !(thrown instanceof CallError)) {
     return rejectedReply('ERR_DENIED', record.message)

@@ -10,9 +10,9 @@ import type { LoadedState, StoredState } from '../store/store.js'
 import { OutOfContextState } from '../out-of-context-state.js'
 import type { Invocation } from '../invocation.js'
 import type { CloseReason, Entity, EntityCall } from '../types.js'
-import { failed, entityLabel, type EntityReply } from '../wire.js'
+import { failedReply, entityLabel, type EntityReply } from '../wire.js'
 import type { ShardContext } from './deps.js'
-import { clonePlain, deepFreeze, isPlain, equalsPlain } from './plain.js'
+import { clonePlain, deepFreeze, isPlainData, equalsPlain } from './plain.js'
 import { type Outcome, outcomeSize } from './replies.js'
 
 const readsBeforeCaching = 3
@@ -53,29 +53,29 @@ export class EntityState {
   isLost = false
   /** The reason why the entity is closing. It is set when the signal is aborted. */
   closeReason: CloseReason | undefined
-  readonly #instance: { lose(): void }
+  readonly #instance: { markLost(): void }
   #controller: AbortController | undefined
   /** The state after the last invocation, which may not be stored yet. Undefined for the initial state. */
-  #latest: StoredState | undefined
+  #latestState: StoredState | undefined
   #bytes: Uint8Array
-  #stored: LoadedState
-  #writing: Commit | undefined
-  #next: Commit | undefined
+  #storedState: LoadedState
+  #currentCommit: Commit | undefined
+  #nextCommit: Commit | undefined
   #failure: EntityReply | undefined
   /** The number of reads since the last change. */
-  #reads = 0
+  #readsSinceChange = 0
   /**
    * The decoded state, which is cached if it is plain data and is read repeatedly. Only copies of it leave this class.
    */
   #cachedValue: unknown
 
   /** @throws any error that the definition's `state()` function throws */
-  constructor(shard: ShardContext, key: string, loaded: LoadedState, instance: { lose(): void }) {
+  constructor(shard: ShardContext, key: string, loaded: LoadedState, instance: { markLost(): void }) {
     this.key = key
     this.shard = shard
     this.#instance = instance
-    this.#stored = loaded
-    this.#latest = loaded.state
+    this.#storedState = loaded
+    this.#latestState = loaded.state
     this.#bytes = loaded.state?.bytes ?? this.initial()
   }
 
@@ -85,27 +85,29 @@ export class EntityState {
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
-    if (this.closeReason !== undefined) this.#controller.abort(this.#reason())
+    if (this.closeReason !== undefined) this.#controller.abort(this.#createAbortReason())
     return this.#controller.signal
   }
 
   /** Whether the entity has a state other than the unstored initial state. */
   get exists(): boolean {
-    return this.#latest !== undefined
+    return this.#latestState !== undefined
   }
 
   get isKept(): boolean {
-    return this.#latest?.isKept === true || this.#stored.state?.isKept === true
+    return this.#latestState?.isKept === true || this.#storedState.state?.isKept === true
   }
 
   /** Resolves once all changes so far have been stored or have failed. Undefined if no write is in flight. */
   get pendingWrite(): Promise<unknown> | undefined {
-    return (this.#next ?? this.#writing)?.done.promise
+    return (this.#nextCommit ?? this.#currentCommit)?.done.promise
   }
 
   /** Set while too many bytes are waiting for a write. Resolves once there may be room for another invocation. */
   get backpressure(): Promise<unknown> | undefined {
-    return ((this.#next ?? this.#writing)?.bytes ?? 0) < maxCommitBytes ? undefined : this.#writing?.done.promise
+    return ((this.#nextCommit ?? this.#currentCommit)?.bytes ?? 0) < maxCommitBytes
+      ? undefined
+      : this.#currentCommit?.done.promise
   }
 
   isValid(): boolean {
@@ -116,7 +118,7 @@ export class EntityState {
   end(closeReason: CloseReason): CloseReason {
     if (closeReason === 'lost') this.isLost = true
     this.closeReason ??= closeReason
-    if (this.#controller !== undefined) outsideRequest(() => this.#controller?.abort(this.#reason()))
+    if (this.#controller !== undefined) outsideRequest(() => this.#controller?.abort(this.#createAbortReason()))
     return this.closeReason
   }
 
@@ -124,7 +126,7 @@ export class EntityState {
   read(): unknown {
     if (this.#cachedValue !== undefined) return clonePlain(this.#cachedValue)
     const value = decodeValue(this.#bytes)
-    if (++this.#reads === readsBeforeCaching && isPlain(value)) this.#cachedValue = clonePlain(value)
+    if (++this.#readsSinceChange === readsBeforeCaching && isPlainData(value)) this.#cachedValue = clonePlain(value)
     return value
   }
 
@@ -135,11 +137,11 @@ export class EntityState {
   /** Migrates state from an older version, and records the result as a change made by `invocation`. */
   async migrate(invocation: Invocation): Promise<void> {
     const { version, migrate } = this.shard.host.definition
-    const from = this.#latest?.version ?? version
+    const from = this.#latestState?.version ?? version
     if (from === version) return
     const value = await migrate?.(decodeValue(this.#bytes), from)
     if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
-    invocation.copy = { value }
+    invocation.stateCopy = { value }
   }
 
   /**
@@ -165,41 +167,46 @@ export class EntityState {
    * Applies an invocation's changes and events, and starts storing them. Returns a failure reply if the changes are
    * rejected.
    */
-  apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Invocation): EntityReply | undefined {
+  apply({
+    stateCopy,
+    initial,
+    isKept = this.#latestState?.isKept === true,
+    events,
+  }: Invocation): EntityReply | undefined {
     const { version } = this.shard.host.definition
     const base = initial ?? this.#bytes
     let bytes: Uint8Array
     try {
-      const isKnown = copy === undefined || (base === this.#bytes && this.#equalsCached(copy.value))
-      bytes = isKnown ? base : this.#encode(copy.value, base)
+      const isKnown = stateCopy === undefined || (base === this.#bytes && this.#equalsCached(stateCopy.value))
+      bytes = isKnown ? base : this.#encode(stateCopy.value, base)
     } catch (error) {
       const code = errorCodeOf(error) === 'ERR_TOO_LARGE' ? 'ERR_TOO_LARGE' : 'ERR_VALUE'
       const what = code === 'ERR_VALUE' ? 'cannot be encoded' : 'exceeds maxStateBytes'
-      return failed(code, `the state of ${this.label} ${what}, and is unchanged: ${errorMessage(error)}`)
+      return failedReply(code, `the state of ${this.label} ${what}, and is unchanged: ${errorMessage(error)}`)
     }
-    if (!this.isValid()) return this.lostReply()
-    let state = this.#latest
+    if (!this.isValid()) return this.createLostReply()
+    let state = this.#latestState
     if (bytes === initial && !isKept) state = undefined
     else if (bytes !== this.#bytes || isKept !== (state?.isKept ?? false) || version !== (state?.version ?? version)) {
       state = { version, isKept, bytes }
     }
-    if (state !== this.#latest) {
+    if (state !== this.#latestState) {
       try {
-        if (this.#writing === undefined) this.#save(state, undefined)
-        else this.#next ??= newCommit()
+        if (this.#currentCommit === undefined) this.#save(state, undefined)
+        else this.#nextCommit ??= newCommit()
       } catch (error) {
-        return failed('ERR_OVERLOAD', errorMessage(error))
+        return failedReply('ERR_OVERLOAD', errorMessage(error))
       }
-      this.#latest = state
+      this.#latestState = state
     }
-    if (bytes !== this.#bytes) [this.#bytes, this.#cachedValue, this.#reads] = [bytes, undefined, 0]
+    if (bytes !== this.#bytes) [this.#bytes, this.#cachedValue, this.#readsSinceChange] = [bytes, undefined, 0]
     if (events !== undefined) for (const event of events) this.publish(event)
     return undefined
   }
 
   /** Sends an event once the current state has been stored. */
   publish(event: Uint8Array): void {
-    const commit = this.#next ?? this.#writing
+    const commit = this.#nextCommit ?? this.#currentCommit
     if (commit === undefined) return this.shard.publish(this.key, event)
     commit.events.push(event)
     commit.bytes += event.length
@@ -210,56 +217,58 @@ export class EntityState {
    * fails, returns that failure instead.
    */
   whenStored(outcome: Outcome): Outcome | Promise<Outcome> {
-    const commit = this.#next ?? this.#writing
+    const commit = this.#nextCommit ?? this.#currentCommit
     if (commit === undefined) return this.#failure ?? outcome
     commit.bytes += callOverheadBytes + outcomeSize(outcome)
     return commit.done.promise.then((failure) => failure ?? outcome)
   }
 
-  lostReply(): EntityReply {
-    return failed('ERR_PEER_LOST', `${this.label} was lost by its host; the call may have been executed`)
+  createLostReply(): EntityReply {
+    return failedReply('ERR_PEER_LOST', `${this.label} was lost by its host; the call may have been executed`)
   }
 
   /** @throws TelepathineError `ERR_OVERLOAD` */
   #save(state: StoredState | undefined, commit: Commit | undefined): void {
     const { ownership } = this.shard
-    const saved = ownership.save(this.key, this.#stored, state)
-    if (typeof saved === 'number') return this.#saved({ revision: saved, state })
-    this.#writing = commit ?? newCommit()
+    const saved = ownership.save(this.key, this.#storedState, state)
+    if (typeof saved === 'number') return this.#handleSaved({ revision: saved, state })
+    this.#currentCommit = commit ?? newCommit()
     saved.then(
       (revision) => {
-        if (revision !== undefined && ownership.isValid()) this.#saved({ revision, state })
-        else this.#fail(this.lostReply())
+        if (revision !== undefined && ownership.isValid()) this.#handleSaved({ revision, state })
+        else this.#fail(this.createLostReply())
       },
       (error) =>
-        this.#fail(failed('ERR_QUEUE', `the state of ${this.label} may not have been stored: ${errorMessage(error)}`)),
+        this.#fail(
+          failedReply('ERR_QUEUE', `the state of ${this.label} may not have been stored: ${errorMessage(error)}`),
+        ),
     )
   }
 
-  #saved(stored: LoadedState): void {
-    const [commit, next] = [this.#writing, this.#next]
-    if (this.#stored.state?.isKept === true && stored.state?.isKept !== true) this.shard.needsKeepOpenScan = true
-    this.#stored = stored
+  #handleSaved(stored: LoadedState): void {
+    const [commit, next] = [this.#currentCommit, this.#nextCommit]
+    if (this.#storedState.state?.isKept === true && stored.state?.isKept !== true) this.shard.needsKeepOpenScan = true
+    this.#storedState = stored
     if (commit === undefined) return
-    this.#writing = this.#next = undefined
+    this.#currentCommit = this.#nextCommit = undefined
     for (const event of commit.events) this.shard.publish(this.key, event)
     commit.done.resolve(undefined)
-    if (next !== undefined) this.#save(this.#latest, next)
+    if (next !== undefined) this.#save(this.#latestState, next)
   }
 
   #fail(failure: EntityReply): void {
     this.#failure = failure
-    this.#writing?.done.resolve(failure)
-    this.#next?.done.resolve(failure)
-    this.#writing = this.#next = undefined
+    this.#currentCommit?.done.resolve(failure)
+    this.#nextCommit?.done.resolve(failure)
+    this.#currentCommit = this.#nextCommit = undefined
     this.shard.needsKeepOpenScan = true
     this.shard.endStreams(this.key)
-    this.#instance.lose()
+    this.#instance.markLost()
   }
 
-  #reason(): TelepathineError {
+  #createAbortReason(): TelepathineError {
     return this.closeReason === 'lost'
-      ? lostError(this.label)
+      ? createEntityLostError(this.label)
       : new TelepathineError('ERR_STOPPED', `${this.label} is closing`)
   }
 
@@ -293,7 +302,7 @@ export class EntityState {
   }
 }
 
-export function lostError(label: string): TelepathineError {
+export function createEntityLostError(label: string): TelepathineError {
   return new TelepathineError('ERR_PEER_LOST', `${label} may have another owner`)
 }
 
@@ -319,16 +328,16 @@ class EntityView implements Entity {
   get state(): unknown {
     const { running } = this.#state
     if (running === undefined) return deepFreeze(this.#state.read(), () => this.#throwOutOfContext('change the state'))
-    if (running.initial !== undefined) running.copy ??= { value: decodeValue(running.initial) }
-    if (running === currentHandler()) return (running.copy ??= { value: this.#state.read() }).value
+    if (running.initial !== undefined) running.stateCopy ??= { value: decodeValue(running.initial) }
+    if (running === currentHandler()) return (running.stateCopy ??= { value: this.#state.read() }).value
     running.outOfContextState ??= new OutOfContextState(this.#state.read())
-    if (running.copy !== undefined) running.outOfContextState.watch(running.copy.value)
+    if (running.stateCopy !== undefined) running.outOfContextState.watch(running.stateCopy.value)
     return running.outOfContextState.value
   }
 
   set state(value: unknown) {
     const invocation = this.#currentInvocation() ?? this.#throwOutOfContext('change the state')
-    invocation.copy = { value }
+    invocation.stateCopy = { value }
   }
 
   get signal(): AbortSignal {
@@ -368,7 +377,7 @@ class EntityView implements Entity {
   delete(): void {
     const invocation = this.#currentInvocation() ?? this.#throwOutOfContext('call delete()')
     invocation.initial = this.#state.initial()
-    invocation.copy = undefined
+    invocation.stateCopy = undefined
     invocation.isKept = false
   }
 

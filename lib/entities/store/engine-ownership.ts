@@ -7,7 +7,7 @@ import type { HostLease } from './lease.js'
 import type { LoadedState, Ownership, StoredState, StoreEvents } from './store.js'
 import type { Semaphore } from '../../common/async/semaphore.js'
 
-export interface EngineDeps {
+export interface EngineOwnershipDeps {
   readonly clock: Clock
   readonly values: EngineValues
   /** Limits the size of the writes in flight. All entity types on a peer share it. */
@@ -15,7 +15,7 @@ export interface EngineDeps {
   readonly groups: ReturnType<typeof getGroupNames>
   readonly events: StoreEvents
   /** Reports an engine error that no caller receives. */
-  readonly failed: (error: unknown) => void
+  readonly onError: (error: unknown) => void
 }
 
 const keysPerPage = 100
@@ -35,7 +35,7 @@ const noState: LoadedState = { revision: 0, state: undefined }
  */
 export class EngineOwnership implements Ownership {
   readonly token: number
-  readonly #deps: EngineDeps
+  readonly #deps: EngineOwnershipDeps
   readonly #lease: HostLease
   readonly #shard: number
   /** The revision of the record that names this host as the shard's owner. */
@@ -51,7 +51,7 @@ export class EngineOwnership implements Ownership {
    */
   #shardMarkerWrite: Promise<void> | undefined
 
-  constructor(deps: EngineDeps, lease: HostLease, shard: number, token: number, revision: number) {
+  constructor(deps: EngineOwnershipDeps, lease: HostLease, shard: number, token: number, revision: number) {
     this.token = token
     this.#deps = deps
     this.#lease = lease
@@ -94,14 +94,14 @@ export class EngineOwnership implements Ownership {
   }
 
   async save(key: string, before: LoadedState, state: StoredState | undefined): Promise<number | undefined> {
-    const { failed } = this.#deps
+    const { onError } = this.#deps
     const wasKept = before.state?.isKept === true
     const isKept = state?.isKept === true
     if (isKept && !wasKept) await this.#addKeptKey(key)
     const expected = before.revision === 0 ? await this.#writePlaceholder(key) : before.revision
     if (expected === undefined) return undefined
     const revision = await this.#write(key, expected, state)
-    if (revision !== undefined && wasKept && !isKept) await this.removeKeptKey(key).catch(failed)
+    if (revision !== undefined && wasKept && !isKept) await this.removeKeptKey(key).catch(onError)
     return revision
   }
 
@@ -133,7 +133,7 @@ export class EngineOwnership implements Ownership {
   }
 
   async release(): Promise<void> {
-    const { clock, values, groups, failed } = this.#deps
+    const { clock, values, groups, onError } = this.#deps
     this.#isEnded = true
     const free = encodeOwner({ token: this.token, lease: undefined })
     for (
@@ -144,7 +144,7 @@ export class EngineOwnership implements Ownership {
       try {
         return await this.#lease.whileValid(values.replace(groups.owners, String(this.#shard), this.#revision, free))
       } catch (error) {
-        failed(error)
+        onError(error)
       }
     }
   }

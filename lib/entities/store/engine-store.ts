@@ -8,7 +8,7 @@ import type { MessageRouter } from '../../work/wire/message-router.js'
 import type { EntitiesSettings } from '../options.js'
 import { getRetryDelayMs } from '../retry-delay.js'
 import { shardCount } from '../placement.js'
-import { EngineOwnership, type EngineDeps } from './engine-ownership.js'
+import { EngineOwnership, type EngineOwnershipDeps } from './engine-ownership.js'
 import { decodeOwner, decodeString, encodeOwner, encodeString, getGroupNames, type LeaseValue } from './formats.js'
 import { HostLease } from './lease.js'
 import { LeaseMonitor } from './other-leases.js'
@@ -23,7 +23,7 @@ import { Semaphore } from '../../common/async/semaphore.js'
 const maxPendingWriteBytes = 2 << 20
 
 /** The semaphore that all entity types on a peer share. It has its own class because the peer looks it up by class. */
-class StateWrites extends Semaphore {}
+class StateWriteSemaphore extends Semaphore {}
 
 export interface EngineStoreDeps {
   readonly router: MessageRouter
@@ -41,14 +41,14 @@ export interface EngineStoreDeps {
  */
 export class EngineEntityStore implements EntityStore {
   readonly #router: MessageRouter
-  readonly #deps: EngineDeps
+  readonly #deps: EngineOwnershipDeps
   readonly #ownLease: LeaseValue
   readonly #otherLeases: LeaseMonitor
-  readonly #ended = new AbortController()
+  readonly #endController = new AbortController()
   #lease: HostLease | undefined
   /** The queue's identity (`#identity`) and database ID (`#place`), as hosts advertise them. */
   #identity = ''
-  #place = ''
+  #databaseId = ''
   #isSweeping = false
   #cancelSweep: (() => void) | undefined
 
@@ -57,8 +57,8 @@ export class EngineEntityStore implements EntityStore {
     const { leaseMs, waitsForLease } = settings
     const values = withTimeout(engineValues, clock, leaseMs)
     const groups = getGroupNames(type)
-    const failed = (error: unknown): void => {
-      if (this.#ended.signal.aborted) return
+    const onError = (error: unknown): void => {
+      if (this.#endController.signal.aborted) return
       problems.report({
         kind: 'queue',
         subject: `entities ${type}`,
@@ -67,9 +67,12 @@ export class EngineEntityStore implements EntityStore {
         remedy: "check the queue's server or disk",
       })
     }
-    const writes = router.port.getOrCreate(StateWrites, () => new StateWrites({ maxWeight: maxPendingWriteBytes }))
+    const writes = router.port.getOrCreate(
+      StateWriteSemaphore,
+      () => new StateWriteSemaphore({ maxWeight: maxPendingWriteBytes }),
+    )
     this.#router = router
-    this.#deps = { clock, values, writes, groups, events, failed }
+    this.#deps = { clock, values, writes, groups, events, onError }
     const [place, site] = [router.durable?.place ?? '', listenerId(router.port)]
     this.#ownLease = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation }
     this.#otherLeases = new LeaseMonitor({ router, type, values, group: groups.leases, own: this.#ownLease })
@@ -79,18 +82,18 @@ export class EngineEntityStore implements EntityStore {
     const { port } = this.#router
     const unobserve = port.observe({
       linkDown: (peer, how) => {
-        if (how === 'refused') this.#otherLeases.portRefused(peer)
+        if (how === 'refused') this.#otherLeases.handleConnectionRefused(peer)
       },
       notices: (batch) => {
-        if (batch.some(({ kind }) => kind === 'suspected' || kind === 'peer:stop')) this.#sweep()
+        if (batch.some(({ kind }) => kind === 'suspected' || kind === 'peer:stop')) this.#sweepLeases()
       },
     })
-    this.#ended.signal.addEventListener('abort', unobserve)
+    this.#endController.signal.addEventListener('abort', unobserve)
     void this.#holdLeases()
   }
 
   async claim(shard: number): Promise<string | undefined> {
-    const { clock, values, groups, failed } = this.#deps
+    const { clock, values, groups, onError } = this.#deps
     const lease = this.#lease
     if (lease?.isValid() !== true) return undefined
     try {
@@ -107,7 +110,7 @@ export class EngineEntityStore implements EntityStore {
         Math.max((owner?.token ?? 0) + 1, Math.floor(clock.wall())),
       )
     } catch (error) {
-      failed(error)
+      onError(error)
     }
     return undefined
   }
@@ -125,7 +128,7 @@ export class EngineEntityStore implements EntityStore {
   async end(): Promise<void> {
     const lease = this.#lease
     this.#lease = undefined
-    this.#ended.abort()
+    this.#endController.abort()
     lease?.end()
     await lease?.remove()
   }
@@ -135,7 +138,7 @@ export class EngineEntityStore implements EntityStore {
    * would serve the shard for as long as this lease lasts.
    */
   async #acquireShard(lease: HostLease, shard: number, expected: number, token: number): Promise<void> {
-    const { clock, values, groups, events, failed } = this.#deps
+    const { clock, values, groups, events, onError } = this.#deps
     const key = String(shard)
     const bytes = encodeOwner({ token, lease: lease.id })
     let isOutcomeUnknown = false
@@ -150,15 +153,15 @@ export class EngineEntityStore implements EntityStore {
         return events.acquired(shard, new EngineOwnership(this.#deps, lease, shard, token, revision))
       } catch (error) {
         isOutcomeUnknown = true
-        failed(error)
+        onError(error)
       }
     }
   }
 
   /** Holds a lease, and acquires a new one whenever it ends. */
   async #holdLeases(): Promise<void> {
-    const { clock, values, groups, events, failed } = this.#deps
-    const { signal } = this.#ended
+    const { clock, values, groups, events, onError } = this.#deps
+    const { signal } = this.#endController
     // A host on release 1.2.0 with the same peer name would revoke this lease immediately. Setting `waitsForLease`
     // prevents that.
     const value = (): LeaseValue => ({
@@ -169,18 +172,18 @@ export class EngineEntityStore implements EntityStore {
     let heldAt = clock.now()
     for (let count = 0; !signal.aborted; count++) {
       const lease = new HostLease(
-        { clock, values, group: groups.leases, failed },
+        { clock, values, group: groups.leases, onError },
         `${this.#ownLease.host} ${count}`,
         value,
       )
       this.#lease = lease
       try {
-        const [identity, place] = await Promise.all([this.#readIdentity(), this.#readPlace()])
+        const [identity, place] = await Promise.all([this.#readIdentity(), this.#readDatabaseId()])
         if (!signal.aborted) await lease.acquire()
         if (lease.isValid()) {
           this.#identity = identity
-          this.#place = place
-          this.#sweep()
+          this.#databaseId = place
+          this.#sweepLeases()
           events.ready(identity, place)
           await lease.keepRenewing()
           heldAt = clock.now()
@@ -191,7 +194,7 @@ export class EngineEntityStore implements EntityStore {
         }
       } catch (error) {
         lease.end()
-        failed(error)
+        onError(error)
       }
       await sleep(clock, getRetryDelayMs(clock.now() - heldAt), signal)
     }
@@ -210,7 +213,7 @@ export class EngineEntityStore implements EntityStore {
     }
   }
 
-  async #readPlace(): Promise<string> {
+  async #readDatabaseId(): Promise<string> {
     const place = (await this.#deps.values.place?.()) ?? ''
     return place && String(hash32(place, 0))
   }
@@ -219,23 +222,23 @@ export class EngineEntityStore implements EntityStore {
    * Checks the other hosts' leases and rereads `place`, because a database can move at runtime while keeping its
    * address.
    */
-  #sweep(): void {
-    const { clock, events, failed } = this.#deps
+  #sweepLeases(): void {
+    const { clock, events, onError } = this.#deps
     const lease = this.#lease
     if (this.#isSweeping || lease?.isValid() !== true) return
     const sweep = async (): Promise<void> => {
       await this.#otherLeases.sweep(lease.id)
-      const place = await this.#readPlace()
-      if (place !== this.#place && lease.isValid()) events.ready(this.#identity, (this.#place = place))
+      const place = await this.#readDatabaseId()
+      if (place !== this.#databaseId && lease.isValid()) events.ready(this.#identity, (this.#databaseId = place))
     }
     this.#isSweeping = true
     this.#cancelSweep?.()
     void sweep()
-      .catch(failed)
+      .catch(onError)
       .finally(() => {
         this.#isSweeping = false
         this.#cancelSweep = clock.after(this.#ownLease.leaseMs * (this.#otherLeases.hasNameConflict ? 0.5 : 2), () =>
-          this.#sweep(),
+          this.#sweepLeases(),
         )
       })
   }

@@ -11,7 +11,7 @@ export interface HostLeaseDeps {
   readonly clock: Clock
   readonly values: EngineValues
   readonly group: string
-  readonly failed: (error: unknown) => void
+  readonly onError: (error: unknown) => void
 }
 
 /**
@@ -25,8 +25,8 @@ export class HostLease {
   readonly id: string
   readonly #deps: HostLeaseDeps
   readonly #leaseMs: number
-  readonly #value: () => LeaseValue
-  readonly #ended = new AbortController()
+  readonly #getLeaseValue: () => LeaseValue
+  readonly #endController = new AbortController()
   #revision = 0
   #validUntil = -Infinity
   #cancelTimer: (() => void) | undefined
@@ -35,7 +35,7 @@ export class HostLease {
     this.id = id
     this.#deps = deps
     this.#leaseMs = value().leaseMs
-    this.#value = value
+    this.#getLeaseValue = value
   }
 
   isValid(): boolean {
@@ -49,20 +49,20 @@ export class HostLease {
 
   /** Renews the lease periodically. Resolves as soon as the lease has ended. */
   keepRenewing(): Promise<void> {
-    const { signal } = this.#ended
+    const { signal } = this.#endController
     void this.#renew()
     return sleep(this.#deps.clock, Infinity, signal)
   }
 
   /** Waits for an engine operation, but stops waiting if the lease ends first. */
   async whileValid(call: Promise<unknown>): Promise<void> {
-    await raceTimeout(this.#deps.clock, Infinity, call, this.#ended.signal)
+    await raceTimeout(this.#deps.clock, Infinity, call, this.#endController.signal)
   }
 
   end(): void {
     this.#validUntil = -Infinity
     this.#cancelTimer?.()
-    this.#ended.abort()
+    this.#endController.abort()
   }
 
   /**
@@ -70,19 +70,19 @@ export class HostLease {
    * expires.
    */
   async remove(): Promise<void> {
-    const { values, group, failed } = this.#deps
+    const { values, group, onError } = this.#deps
     try {
       // Retry, because a concurrent renewal may change the revision.
       for (let found; (found = await values.get(group, this.id)) !== undefined;) {
         if ((await values.replace(group, this.id, found.revision, undefined)) !== undefined) return
       }
     } catch (error) {
-      failed(error)
+      onError(error)
     }
   }
 
   async #renew(): Promise<void> {
-    const { clock, values, group, failed } = this.#deps
+    const { clock, values, group, onError } = this.#deps
     const intervalMs = this.#leaseMs / renewalsPerLease
     let isOutcomeUnknown = false
     while (this.isValid()) {
@@ -90,7 +90,7 @@ export class HostLease {
       await sleep(
         clock,
         isOutcomeUnknown ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs),
-        this.#ended.signal,
+        this.#endController.signal,
       )
       if (!this.isValid()) break
       try {
@@ -103,7 +103,7 @@ export class HostLease {
         isOutcomeUnknown = !(await this.#write())
       } catch (error) {
         isOutcomeUnknown = true
-        failed(error)
+        onError(error)
       }
     }
     this.end()
@@ -113,8 +113,8 @@ export class HostLease {
     const { clock, values, group } = this.#deps
     const isFirst = this.#revision === 0
     const validUntil = clock.now() + this.#leaseMs * trustedFraction
-    const revision = await values.replace(group, this.id, this.#revision, encodeLease(this.#value()))
-    if (revision === undefined || this.#ended.signal.aborted || !(isFirst || this.isValid())) return false
+    const revision = await values.replace(group, this.id, this.#revision, encodeLease(this.#getLeaseValue()))
+    if (revision === undefined || this.#endController.signal.aborted || !(isFirst || this.isValid())) return false
     this.#revision = revision
     this.#validUntil = validUntil
     this.#cancelTimer?.()

@@ -2,7 +2,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { LoadedState, Ownership, StoredState } from './store.js'
 
 /** The memory overhead of one state, in addition to its key and its bytes. */
-const overheadBytes = 300
+const stateOverheadBytes = 300
 
 /** The total size of the state in all of one host's shards, and its limit. */
 export interface MemoryUsage {
@@ -46,7 +46,7 @@ export class MemoryOwnership implements Ownership {
   save(key: string, before: LoadedState, state: StoredState | undefined): number | Promise<undefined> {
     if (this.isEnded || this.states.has(key) !== (before.revision !== 0)) return Promise.resolve(undefined)
     const { bytes, maxBytes } = this.#usage
-    const growth = sizeOf(key, state) - sizeOf(key, this.states.get(key))
+    const growth = estimateStateBytes(key, state) - estimateStateBytes(key, this.states.get(key))
     if (growth > 0 && bytes + growth > maxBytes) {
       const remedy = 'delete() some states, raise maxMemoryBytes, or use a queue'
       throw new TelepathineError('ERR_OVERLOAD', `maxMemoryBytes is ${maxBytes}, got ${bytes + growth}: ${remedy}`)
@@ -57,7 +57,7 @@ export class MemoryOwnership implements Ownership {
 
   /** Sets a state without checking the memory limit, because state handed off by another host must not be lost. */
   set(key: string, state: StoredState | undefined): void {
-    this.#usage.bytes += sizeOf(key, state) - sizeOf(key, this.states.get(key))
+    this.#usage.bytes += estimateStateBytes(key, state) - estimateStateBytes(key, this.states.get(key))
     if (state === undefined) this.states.delete(key)
     else this.states.set(key, state)
   }
@@ -74,6 +74,6 @@ export class MemoryOwnership implements Ownership {
   async removeKeptKey(): Promise<void> {}
 }
 
-function sizeOf(key: string, state: StoredState | undefined): number {
-  return state === undefined ? 0 : key.length + state.bytes.length + overheadBytes
+function estimateStateBytes(key: string, state: StoredState | undefined): number {
+  return state === undefined ? 0 : key.length + state.bytes.length + stateOverheadBytes
 }

@@ -5,7 +5,7 @@ import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
 import { getRetryDelayMs } from '../retry-delay.js'
-import { noQueue, type Placement, shardCount, shardOf } from '../placement.js'
+import { noQueueStoreId, type Placement, shardCount, shardOf } from '../placement.js'
 import { RequestKind, type TransferredState, type EntityRequest, getServiceNames } from '../wire.js'
 import { MemoryOwnership, type MemoryUsage } from './memory-ownership.js'
 import type { EntityStore, StoreEvents } from './store.js'
@@ -64,11 +64,11 @@ export class MemoryEntityStore implements EntityStore {
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #incomingTransfers = new Map<number, IncomingTransfer>()
   /** Limits the bytes in flight to each peer. Too many concurrent transfers would all time out, on every retry. */
-  readonly #sending = new Map<string, Semaphore>()
+  readonly #sendLimitsByPeer = new Map<string, Semaphore>()
   readonly #discoveryEndsAt: number
-  readonly #iterationsDone = deferred()
-  #iterations = 0
-  #token = 0
+  readonly #discoveryDone = deferred()
+  #discoveryTicks = 0
+  #lastToken = 0
   #isEnded = false
 
   constructor(deps: MemoryEntityStoreDeps) {
@@ -79,11 +79,11 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   start(): void {
-    this.#deps.events.ready(noQueue, '')
+    this.#deps.events.ready(noQueueStoreId, '')
     const cancel = every(this.#deps.clock, iterationIntervalMs, () => {
-      if (++this.#iterations < discoveryIterations) return
+      if (++this.#discoveryTicks < discoveryIterations) return
       cancel()
-      this.#iterationsDone.resolve()
+      this.#discoveryDone.resolve()
     })
   }
 
@@ -91,7 +91,8 @@ export class MemoryEntityStore implements EntityStore {
     const { port, registry } = this.#deps.router
     // A peer that hasn't joined would assume that it is the only host.
     if (!port.hasJoined || this.#deps.clock.now() < this.#discoveryEndsAt) return undefined
-    if (this.#iterations < discoveryIterations && port.peer.livePeers().length > 0) await this.#iterationsDone.promise
+    if (this.#discoveryTicks < discoveryIterations && port.peer.livePeers().length > 0)
+      await this.#discoveryDone.promise
     const view = this.#hashMembership()
     const others = registry.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
     const responses = await Promise.all(
@@ -123,7 +124,7 @@ export class MemoryEntityStore implements EntityStore {
 
   async end(): Promise<void> {
     this.#isEnded = true
-    this.#iterationsDone.resolve()
+    this.#discoveryDone.resolve()
     let unsent = 0
     for (const ownership of this.#shards.values()) {
       if (ownership.isEnded) unsent += ownership.states.size
@@ -139,7 +140,7 @@ export class MemoryEntityStore implements EntityStore {
       subject: type,
       cause,
       remedy,
-      reportLostMessages: 'states',
+      lossKind: 'states',
       count: unsent,
     })
   }
@@ -154,7 +155,7 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /** Handles {@link RequestKind.transfer}. The sender retries a transfer if the response was lost. */
-  receive(shard: number, id: string, at: number, total: number, states: readonly TransferredState[]): boolean {
+  receiveTransfer(shard: number, id: string, at: number, total: number, states: readonly TransferredState[]): boolean {
     let transfer = this.#incomingTransfers.get(shard)
     if (transfer?.id === id && transfer.states === undefined) return true
     const own = this.#shards.get(shard)
@@ -180,8 +181,10 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   #createShard(shard: number, states: readonly TransferredState[]): void {
-    this.#token = Math.max(this.#token + 1, Math.floor(this.#deps.clock.wall()))
-    const ownership: MemoryOwnership = new MemoryOwnership(this.#token, this.#usage, () => this.#send(shard, ownership))
+    this.#lastToken = Math.max(this.#lastToken + 1, Math.floor(this.#deps.clock.wall()))
+    const ownership: MemoryOwnership = new MemoryOwnership(this.#lastToken, this.#usage, () =>
+      this.#handOffShard(shard, ownership),
+    )
     addMissingStates(ownership, states)
     this.#shards.set(shard, ownership)
     this.#deps.events.acquired(shard, ownership)
@@ -191,7 +194,7 @@ export class MemoryEntityStore implements EntityStore {
    * Sends a shard to whichever host it is currently assigned to. If there is no host, its state is lost. Hosts with a
    * queue don't accept transfers, so the shard stays here until they are gone or this host stops.
    */
-  async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
+  async #handOffShard(shard: number, ownership: MemoryOwnership): Promise<void> {
     const { placement, router, clock, type } = this.#deps
     ownership.isEnded = true
     const states = [...ownership.states].map(([key, each]): TransferredState => [
@@ -206,7 +209,7 @@ export class MemoryEntityStore implements EntityStore {
         ownership.clear()
         return this.#createShard(shard, states)
       }
-      if (placement.store === noQueue && to === undefined) {
+      if (placement.store === noQueueStoreId && to === undefined) {
         if (clock.now() - startedAt >= successorWaitMs) {
           const cause = `${router.port.name} is dropping its states of ${type}, because no other peer hosts that type`
           const remedy = 'start the next host before the last one stops, or use a queue'
@@ -216,12 +219,12 @@ export class MemoryEntityStore implements EntityStore {
             subject: type,
             cause,
             remedy,
-            reportLostMessages: 'states',
+            lossKind: 'states',
             count,
           })
           break
         }
-      } else if (placement.store === noQueue && to !== undefined) {
+      } else if (placement.store === noQueueStoreId && to !== undefined) {
         if (await this.#transfer(to, shard, ownership.token, states)) break
       } else if (!placement.has(router.port.name)) {
         const cause = `${router.port.name} is dropping its states of ${type}, because they are not copied into a queue`
@@ -232,7 +235,7 @@ export class MemoryEntityStore implements EntityStore {
           subject: type,
           cause,
           remedy,
-          reportLostMessages: 'states',
+          lossKind: 'states',
           count,
         })
         break
@@ -254,8 +257,8 @@ export class MemoryEntityStore implements EntityStore {
       parts.push([at, end])
       largest = Math.max(largest, bytes)
     }
-    const limit = this.#sending.get(to) ?? new Semaphore({ maxWeight: maxSendingBytes })
-    this.#sending.set(to, limit)
+    const limit = this.#sendLimitsByPeer.get(to) ?? new Semaphore({ maxWeight: maxSendingBytes })
+    this.#sendLimitsByPeer.set(to, limit)
     const sent = limit.run(async () => {
       if (this.#isEnded || this.#deps.placement.getAssignedHost(shard) !== to) return false
       for (const [at, end] of parts) {
@@ -265,7 +268,7 @@ export class MemoryEntityStore implements EntityStore {
       return true
     }, largest)
     return sent.finally(() => {
-      if (this.#sending.get(to)?.isIdle === true) this.#sending.delete(to)
+      if (this.#sendLimitsByPeer.get(to)?.isIdle === true) this.#sendLimitsByPeer.delete(to)
     })
   }
 

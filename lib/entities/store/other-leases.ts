@@ -5,7 +5,7 @@ import { decodeLease, type LeaseValue } from './formats.js'
 
 /** The minimum interval between connection attempts to one lease holder. */
 const minDialIntervalMs = 50
-const maxRevoked = 1_000
+const maxRevokedHosts = 1_000
 
 /** One revision of another host's lease, as observed by this host. */
 interface ObservedLease {
@@ -35,14 +35,14 @@ export interface LeaseMonitorDeps {
 export class LeaseMonitor {
   readonly #deps: LeaseMonitorDeps
   /** The latest observed revision of each lease, by ID. There is at most one entry per lease in the queue. */
-  readonly #observed = new Map<string, ObservedLease>()
+  readonly #observedLeases = new Map<string, ObservedLease>()
   /** In-flight checks, each shared by all shards of a lease. */
-  readonly #checks = new Map<string, Promise<string | undefined>>()
+  readonly #pendingChecks = new Map<string, Promise<string | undefined>>()
   /**
    * Hosts whose lease was revoked after a refused connection. If such a host acquires a new lease, it must have been a
    * firewall that refused the connection.
    */
-  readonly #revoked = new Set<string>()
+  readonly #revokedHosts = new Set<string>()
 
   constructor(deps: LeaseMonitorDeps) {
     this.#deps = deps
@@ -50,7 +50,7 @@ export class LeaseMonitor {
 
   /** Whether a process elsewhere holds a lease under this peer's name. That process may have already exited. */
   get hasNameConflict(): boolean {
-    return [...this.#observed.values()].some(({ lease }) => this.#isNameConflict(lease))
+    return [...this.#observedLeases.values()].some(({ lease }) => this.#isNameConflict(lease))
   }
 
   /**
@@ -59,50 +59,50 @@ export class LeaseMonitor {
    */
   findHolder(id: string): Promise<string | undefined> {
     const { values, group } = this.#deps
-    let check = this.#checks.get(id)
+    let check = this.#pendingChecks.get(id)
     if (check === undefined) {
       check = values
         .get(group, id)
         .then((value) => this.#checkLease(id, value))
-        .finally(() => this.#checks.delete(id))
-      this.#checks.set(id, check)
+        .finally(() => this.#pendingChecks.delete(id))
+      this.#pendingChecks.set(id, check)
     }
     return check
   }
 
   /** Checks all leases, so that their expiry countdown starts before a shard is needed and stale ones are removed. */
   async sweep(ownId: string): Promise<void> {
-    const known = [...this.#observed.keys()]
+    const known = [...this.#observedLeases.keys()]
     const leases = await this.#deps.values.all(this.#deps.group)
-    for (const id of known) if (!leases.has(id)) this.#observed.delete(id)
+    for (const id of known) if (!leases.has(id)) this.#observedLeases.delete(id)
     leases.delete(ownId)
     await Promise.all([...leases].map(([id, value]) => this.#checkLease(id, value)))
   }
 
-  portRefused(peer: string): void {
-    for (const observed of this.#observed.values()) if (observed.lease.peer === peer) observed.isRefused = true
+  handleConnectionRefused(peer: string): void {
+    for (const observed of this.#observedLeases.values()) if (observed.lease.peer === peer) observed.isRefused = true
   }
 
   async #checkLease(id: string, value: EngineValue | undefined): Promise<string | undefined> {
     const { router, values, group, own } = this.#deps
-    if (value === undefined) return void this.#observed.delete(id)
+    if (value === undefined) return void this.#observedLeases.delete(id)
     const now = router.port.clock.now()
-    let observed = this.#observed.get(id)
+    let observed = this.#observedLeases.get(id)
     if (observed === undefined || observed.revision < value.revision) {
       const lease = decodeLease(value.bytes)
       if (observed !== undefined && this.#isNameConflict(lease)) this.#reportNameConflict()
       observed = { lease, revision: value.revision, seenAt: now, isRefused: false, dialledAt: -Infinity }
-      this.#observed.set(id, observed)
+      this.#observedLeases.set(id, observed)
     }
     const { lease, revision, seenAt } = observed
     const isExpired = now - seenAt >= lease.leaseMs
     const holder = this.#mayConnect(lease) ? lease.peer : own.peer
     if (!isExpired && !this.#isProcessGone(observed, now)) return holder
-    if (this.#revoked.size >= maxRevoked) this.#revoked.clear()
+    if (this.#revokedHosts.size >= maxRevokedHosts) this.#revokedHosts.clear()
     const isRevoked = (await values.replace(group, id, revision, undefined)) !== undefined
     if (!isRevoked) return holder
-    if (!isExpired) this.#revoked.add(lease.host)
-    this.#observed.delete(id)
+    if (!isExpired) this.#revokedHosts.add(lease.host)
+    this.#observedLeases.delete(id)
     return undefined
   }
 
@@ -135,7 +135,7 @@ export class LeaseMonitor {
   #isProcessGone(observed: ObservedLease, now: number): boolean {
     const { router, own } = this.#deps
     const { peer, host, waitsForLease, site, incarnation } = observed.lease
-    if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
+    if (waitsForLease || own.waitsForLease || host === own.host || this.#revokedHosts.has(host)) return false
     // If the name and listener ID are the same, this process is now listening on the holder's socket, so the holder
     // must have exited.
     if (peer === own.peer) return site === own.site

@@ -1,7 +1,7 @@
 /** Decides which source to pull each log from. */
 import type { Member } from '../membership/member.js'
 import type { LogPosition } from '../state/resync.js'
-import { maxListedLogs, type Reassembler } from '../wire/pull.js'
+import { maxListedLogs, type PullReassembler } from '../wire/pull.js'
 import type { PullWindow } from './window.js'
 
 /** A pull lists one log per this many bytes of its window, to keep the list small compared with the content. */
@@ -13,7 +13,7 @@ const minSpeedupToSwitch = 2
 export interface PullSource {
   readonly member: Member
   readonly window: PullWindow
-  readonly reassembler: Reassembler
+  readonly reassembler: PullReassembler
   /** The log of the unfinished batch in `reassembler`, and the version that the batch follows. */
   unfinished: { readonly log: Member; readonly version: number } | undefined
   pull: OpenPull | undefined
@@ -39,17 +39,17 @@ export interface WantedLog {
    */
   targetVersion: number
   /** The highest version that was offered with many table records, or 0 if there is none. */
-  recordsUntil: number
+  tableRecordsVersion: number
   /** The highest event count that any source has reported. */
   eventCount: number
   /** Whether a source has reported the log's owner as stopped, in which case the log no longer grows. */
-  hasEnded: boolean
+  hasOwnerStopped: boolean
   isRequested: boolean
   /** The source that delivered the latest entries. */
   latestSource: PullSource | undefined
 }
 
-interface Limits {
+interface AssignmentLimits {
   /** How many additional pulls may start. */
   readonly pulls: number
   /** Whether to try a source of unknown speed in preference to the fastest one. */
@@ -57,7 +57,10 @@ interface Limits {
 }
 
 /** Distributes the logs that haven't been requested across the idle sources, fastest first. */
-export function assignSources(logs: ReadonlyMap<Member, WantedLog>, limits: Limits): Map<PullSource, Member[]> {
+export function assignSources(
+  logs: ReadonlyMap<Member, WantedLog>,
+  limits: AssignmentLimits,
+): Map<PullSource, Member[]> {
   const assigned = new Map<PullSource, Member[]>()
   const countOf = (source: PullSource): number => assigned.get(source)?.length ?? 0
   const hasRoom = (source: PullSource): boolean =>

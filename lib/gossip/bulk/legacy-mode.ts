@@ -12,11 +12,11 @@ import type { MissingRange } from './missing-range.js'
 export class LegacyMode {
   readonly #memberList: MemberList
   /** The cached result of `isOn`, which is valid until `MemberList.changes` increases. */
-  #cached: { readonly changes: number; readonly isOn: boolean } | undefined
+  #cachedIsOn: { readonly changes: number; readonly isOn: boolean } | undefined
   /** Per partner: the version of each log, by ID, when the latest full push started. */
-  readonly #outgoing = new WeakMap<Member, ReadonlyMap<number, number>>()
+  readonly #outgoingPushVersions = new WeakMap<Member, ReadonlyMap<number, number>>()
   /** Per log: the version up to which other peers may be pushing it to this one. */
-  readonly #incoming = new WeakMap<Member, number>()
+  readonly #incomingPushVersions = new WeakMap<Member, number>()
 
   constructor(memberList: MemberList) {
     this.#memberList = memberList
@@ -24,11 +24,11 @@ export class LegacyMode {
 
   get isOn(): boolean {
     const memberList = this.#memberList
-    if (this.#cached === undefined || this.#cached.changes !== memberList.changes) {
+    if (this.#cachedIsOn === undefined || this.#cachedIsOn.changes !== memberList.changes) {
       const isOn = !supportsPulls(memberList.self) || memberList.members().some(isLegacy)
-      this.#cached = { changes: memberList.changes, isOn }
+      this.#cachedIsOn = { changes: memberList.changes, isOn }
     }
-    return this.#cached.isOn
+    return this.#cachedIsOn.isOn
   }
 
   /** Whether the mode is off, and the member is known to support pulls. */
@@ -41,25 +41,25 @@ export class LegacyMode {
   /** Whether a partner must receive these logs in a push, even if it supports pulls. */
   requiresPush(partner: Member | undefined, needs: readonly MissingRange[]): boolean {
     if (this.isOn) return true
-    const pushed = partner && this.#outgoing.get(partner)
+    const pushed = partner && this.#outgoingPushVersions.get(partner)
     return pushed !== undefined && needs.some(({ member, from }) => from < (pushed.get(member.identity.id) ?? 0))
   }
 
   /** Records a full push. This includes one that the partner requested, since the mode may still be on there. */
   recordPush(partner: Member, needs: readonly MissingRange[]): void {
-    this.#outgoing.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))
+    this.#outgoingPushVersions.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))
   }
 
   // ---- as a receiver
 
   /** Whether other peers may be pushing a log to this one. */
   isBeingPushed(log: Member): boolean {
-    return this.isOn || log.maxVersion < (this.#incoming.get(log) ?? 0)
+    return this.isOn || log.maxVersion < (this.#incomingPushVersions.get(log) ?? 0)
   }
 
   /** Treats a log as being pushed until it reaches `version`. */
   expectPush(log: Member, version: number): void {
-    this.#incoming.set(log, Math.max(this.#incoming.get(log) ?? 0, version))
+    this.#incomingPushVersions.set(log, Math.max(this.#incomingPushVersions.get(log) ?? 0, version))
   }
 }
 

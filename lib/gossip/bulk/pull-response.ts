@@ -25,12 +25,12 @@ export interface OpenBatch {
 export class PullResponse {
   isDone = false
   readonly #deps: BulkDeps
-  readonly #name: string
+  readonly #recipientName: string
   readonly #token: number
   readonly #windowBytes: number
   readonly #batches: Batches
   #bytesLeft: number
-  #open: OpenBatch | undefined
+  #openBatch: OpenBatch | undefined
 
   /** `unfinishedBatch` is the batch that this recipient's previous window didn't complete, if any. */
   constructor(
@@ -41,22 +41,22 @@ export class PullResponse {
     unfinishedBatch?: OpenBatch,
   ) {
     this.#deps = deps
-    this.#name = recipient.name
+    this.#recipientName = recipient.name
     this.#token = pull.token
     this.#bytesLeft = this.#windowBytes = Math.min(pull.bytes, maxWindowBytes)
     const range = unfinishedBatch?.sent === pull.bufferedBytes ? unfinishedBatch.range : undefined
     const continued = needs.find(({ member, from }) => member === range?.member && from === range.from)
     if (range !== undefined && continued !== undefined) {
-      this.#open = unfinishedBatch
+      this.#openBatch = unfinishedBatch
       needs = [{ member: range.member, from: range.to }, ...needs.filter((need) => need !== continued)]
     }
     this.#batches = new Batches(deps, recipient, needs)
     // The receiver starts timing the window when this empty part arrives.
-    this.#sendPart({ offset: this.#open?.sent ?? 0, hasMore: true }, [])
+    this.#sendPart({ offset: this.#openBatch?.sent ?? 0, hasMore: true }, [])
   }
 
   get unfinished(): OpenBatch | undefined {
-    return this.#open
+    return this.#openBatch
   }
 
   get current(): Member | undefined {
@@ -65,11 +65,12 @@ export class PullResponse {
 
   /** Sends the next part, and returns its size. */
   send(now: number): number {
-    const open = (this.#open ??= this.#nextBatch(now))
-    const bytes = open === undefined ? 0 : this.#sendPartOf(open)
-    const isLarge = this.#open !== undefined && this.#open.bytes.length > this.#windowBytes
+    const open = (this.#openBatch ??= this.#nextBatch(now))
+    const bytes = open === undefined ? 0 : this.#sendNextPart(open)
+    const isLarge = this.#openBatch !== undefined && this.#openBatch.bytes.length > this.#windowBytes
     const isFull = this.#bytesLeft < minBatchBytes
-    if (this.#open === undefined ? isFull || this.current === undefined : isFull && isLarge) this.#end(now)
+    if (this.#openBatch === undefined ? isFull || this.current === undefined : isFull && isLarge)
+      this.#finishResponse(now)
     return bytes
   }
 
@@ -88,12 +89,12 @@ export class PullResponse {
     return { range, bytes: writer.take(), sent: 0 }
   }
 
-  #sendPartOf(open: OpenBatch): number {
+  #sendNextPart(open: OpenBatch): number {
     const { bytes, sent: offset } = open
     const part = bytes.subarray(offset, offset + thresholds.transferBatchBytes)
     open.sent += part.length
     this.#bytesLeft -= part.length
-    if (open.sent === bytes.length) this.#open = undefined
+    if (open.sent === bytes.length) this.#openBatch = undefined
     this.#sendPart({ offset, hasMore: open.sent < bytes.length }, [part])
     return part.length
   }
@@ -101,14 +102,17 @@ export class PullResponse {
   #sendPart({ offset, hasMore }: { offset: number; hasMore: boolean }, content: readonly Uint8Array[]): void {
     const { outbox } = this.#deps
     const head = writePartHead(outbox.startMessage(Message.part), { token: this.#token, offset, hasMore })
-    outbox.stream('repair', this.#name, [head, ...content])
+    outbox.stream('repair', this.#recipientName, [head, ...content])
   }
 
-  #end(now: number): void {
+  #finishResponse(now: number): void {
     // The log of an unfinished batch comes first.
-    const logs = new Set([...(this.#open === undefined ? [] : [this.#open.range.member]), ...this.#batches.remaining])
+    const logs = new Set([
+      ...(this.#openBatch === undefined ? [] : [this.#openBatch.range.member]),
+      ...this.#batches.remaining,
+    ])
     for (const { log } of logs) log?.keyed.holdTombstones(now)
-    sendOffer(this.#deps, this.#name, this.#token, [...logs], now)
+    sendOffer(this.#deps, this.#recipientName, this.#token, [...logs], now)
     this.isDone = true
   }
 }

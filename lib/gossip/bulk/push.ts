@@ -37,13 +37,13 @@ class Push {
   readonly #deps: BulkDeps
   readonly #recipient: Recipient
   readonly #batches: Batches
-  readonly #extent: PushExtent
+  readonly #logsRequiredBeforeOffer: PushExtent
   #hasOffered = false
 
   constructor(deps: BulkDeps, recipient: Recipient, needs: readonly MissingRange[], extent: PushExtent) {
     this.#deps = deps
     this.#recipient = recipient
-    this.#extent = extent
+    this.#logsRequiredBeforeOffer = extent
     this.#batches = new Batches(deps, recipient, needs)
   }
 
@@ -59,7 +59,9 @@ class Push {
     const deps = this.#deps
     const { current } = this
     if (current === undefined) return 0
-    if (shouldSwitchToOffer(deps, this.#extent, findMember(deps.memberList, this.#recipient), current)) {
+    if (
+      shouldSwitchToOffer(deps, this.#logsRequiredBeforeOffer, findMember(deps.memberList, this.#recipient), current)
+    ) {
       sendOffer(deps, this.#recipient.name, 0, this.#batches.remaining, now)
       this.#hasOffered = true
       return 0

@@ -1,10 +1,10 @@
 /** The target time to transfer one window. It is short because calls wait behind all data queued on a connection. */
-const windowMs = 500
+const targetWindowMs = 500
 /** The link idles for a round trip after each window, so a window is stretched to last this many round trips. */
 const roundTripsPerWindow = 10
-const maxStretch = 4
+const maxLatencyFactor = 4
 /** A burst can cross even a slow link instantly, so a window grows to at most this multiple of the last response. */
-const maxGrowth = 16
+const maxGrowthFactor = 16
 /** The maximum window size. The source enforces it even if a pull requests more. */
 export const maxWindowBytes = 16 << 20
 
@@ -12,7 +12,7 @@ export const maxWindowBytes = 16 << 20
 export class PullWindow {
   readonly #minBytes: number
   #bytes: number
-  #speed: number | undefined
+  #bytesPerMs: number | undefined
   #requestedAt = 0
   /** When the response started to arrive. The time until then measures latency rather than bandwidth. */
   #responseStartedAt: number | undefined
@@ -29,7 +29,7 @@ export class PullWindow {
 
   /** Bytes per millisecond, including the wait for each window. Undefined until a response is long enough to time. */
   get speed(): number | undefined {
-    return this.#speed
+    return this.#bytesPerMs
   }
 
   /** The time from the latest request to the start of its response. */
@@ -42,7 +42,7 @@ export class PullWindow {
     this.#requestedAt = now
     this.#responseStartedAt = undefined
     this.#timedBytes = 0
-    const stretch = Math.min(maxStretch, Math.max(1, (roundTripsPerWindow * roundTripMs) / windowMs))
+    const stretch = Math.min(maxLatencyFactor, Math.max(1, (roundTripsPerWindow * roundTripMs) / targetWindowMs))
     return Math.min(maxWindowBytes, Math.round(this.#bytes * stretch))
   }
 
@@ -55,8 +55,12 @@ export class PullWindow {
   /** Adjusts the window after a complete response. A small, fast response doesn't reveal the link's speed. */
   close(now: number): void {
     const [bytes, tookMs] = [this.#timedBytes, Math.max(1, now - (this.#responseStartedAt ?? now))]
-    const isSlow = tookMs > windowMs
-    this.#bytes = Math.max(bytes * Math.min(maxGrowth, windowMs / tookMs), isSlow ? this.#minBytes : this.#bytes)
-    if (isSlow || bytes >= this.#minBytes / 2) this.#speed = ((bytes / tookMs) * windowMs) / (windowMs + this.waitMs)
+    const isSlow = tookMs > targetWindowMs
+    this.#bytes = Math.max(
+      bytes * Math.min(maxGrowthFactor, targetWindowMs / tookMs),
+      isSlow ? this.#minBytes : this.#bytes,
+    )
+    if (isSlow || bytes >= this.#minBytes / 2)
+      this.#bytesPerMs = ((bytes / tookMs) * targetWindowMs) / (targetWindowMs + this.waitMs)
   }
 }

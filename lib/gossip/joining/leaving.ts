@@ -44,33 +44,33 @@ interface LocalData {
  * It doesn't wait for a peer that goes silent, provided that another peer has confirmed the log and can pass it on.
  * Before discarding the last copy of the state, it dials its known addresses in case a peer has just started there.
  */
-export class Leaving {
+export class LeaveProtocol {
   readonly #deps: Deps
   readonly #localData: LocalData
-  readonly #since: number
-  readonly #until: number
+  readonly #startedAt: number
+  readonly #deadline: number
   /** The members that have not confirmed everything. */
   readonly #receiptRequests = new Map<Member, ReceiptRequest>()
   /** The addresses that were dialed to hand off the last copy and are still pending, and their response deadline. */
   #successorDials: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
   /** The peers that may be missing local writes. Undefined while this peer is still waiting for receipts. */
-  #unconfirmed: readonly string[] | undefined
+  #unconfirmedPeers: readonly string[] | undefined
 
   constructor(deps: Deps, localData: LocalData, now: number, until: number) {
     this.#deps = deps
     this.#localData = localData
-    this.#since = now
-    this.#until = until
+    this.#startedAt = now
+    this.#deadline = until
   }
 
   get until(): number {
-    return this.#until
+    return this.#deadline
   }
 
   /** The names of the peers that may be missing local writes. Undefined while this peer must keep running. */
   get unconfirmed(): readonly string[] | undefined {
-    return this.#unconfirmed
+    return this.#unconfirmedPeers
   }
 
   /** Whether a live peer may not have received the leave message. */
@@ -89,7 +89,7 @@ export class Leaving {
 
   /** Redials when a connection closes: the request may be lost, and only a new dial shows whether a peer is there. */
   onConnectionClosed(address: string, now: number): void {
-    if (this.#unconfirmed === undefined && this.#successorDials?.addresses.has(address))
+    if (this.#unconfirmedPeers === undefined && this.#successorDials?.addresses.has(address))
       this.#deps.requests.dial(address, now)
   }
 
@@ -103,7 +103,7 @@ export class Leaving {
 
   /** Schedules a check, because a response, a death or a new member may have changed which peers must confirm. */
   scheduleCheck(now: number): void {
-    if (this.#unconfirmed === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
+    if (this.#unconfirmedPeers === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
   }
 
   tick(now: number): void {
@@ -114,12 +114,14 @@ export class Leaving {
     for (const member of memberList.members()) {
       if (member === self || !member.introduced) continue
       hasSurvivingCopy ||= member.isLive && !this.#isMissingWrites(member)
-      if (member.isLive) this.#add(member, now)
+      if (member.isLive) this.#addReceiptRequest(member, now)
     }
     // With no live peers, ask the stopped members too, because one that was declared dead may still be running.
-    if (!hasSurvivingCopy && memberList.liveCount === 0) for (const member of memberList.stopped) this.#add(member, now)
-    for (const member of this.#receiptRequests.keys()) if (this.#isSettled(member)) this.#receiptRequests.delete(member)
-    const leaveAckDeadline = this.#since + leaveAckTimeoutMs
+    if (!hasSurvivingCopy && memberList.liveCount === 0)
+      for (const member of memberList.stopped) this.#addReceiptRequest(member, now)
+    for (const member of this.#receiptRequests.keys())
+      if (this.#isConfirmedOrStopped(member)) this.#receiptRequests.delete(member)
+    const leaveAckDeadline = this.#startedAt + leaveAckTimeoutMs
     const lacking = [...this.#receiptRequests.keys()].filter(
       (each) => this.#isMissingWrites(each) && (each.isLive || !hasSurvivingCopy),
     )
@@ -130,12 +132,12 @@ export class Leaving {
     const awaitsLeaveAcks =
       (this.isLeaveUnconfirmed || this.#deps.exchanges.hasPendingJoiners) && now < leaveAckDeadline
     const awaitsHeir = this.#deps.tables.idHandoff?.awaitsHeir(now) === true
-    if (now >= this.#until || (!isAwaited && !isSeeking && !awaitsLeaveAcks && !awaitsHeir)) {
-      this.#unconfirmed = lacking.map(({ name }) => name)
+    if (now >= this.#deadline || (!isAwaited && !isSeeking && !awaitsLeaveAcks && !awaitsHeir)) {
+      this.#unconfirmedPeers = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
     } else
       this.#nextCheck = Math.min(
-        this.#until,
+        this.#deadline,
         this.#sendRequests(now),
         now < leaveAckDeadline ? leaveAckDeadline : Infinity,
       )
@@ -152,8 +154,8 @@ export class Leaving {
     return (this.#successorDials.addresses.size > 0 && now < this.#successorDials.until) || joining.awaitsSeeds(now)
   }
 
-  #add(member: Member, now: number): void {
-    if (this.#isSettled(member)) return
+  #addReceiptRequest(member: Member, now: number): void {
+    if (this.#isConfirmedOrStopped(member)) return
     const request = this.#receiptRequests.get(member) ?? {
       firstAt: Infinity,
       dueAt: now,
@@ -178,7 +180,7 @@ export class Leaving {
   }
 
   /** Whether a member has confirmed everything, or has definitely stopped. */
-  #isSettled(member: Member): boolean {
+  #isConfirmedOrStopped(member: Member): boolean {
     const { memberList } = this.#deps
     if (memberList.getByName(member.name) !== member) return true
     if (this.#hasWholeLog(member) && !this.#deps.tables.mayBeMissing(member, 'anything')) return true

@@ -20,10 +20,10 @@ export class BackupObserver {
   readonly #heartbeats: Heartbeats
   readonly #watchlist: Watchlist
   /** The earliest time for the next connectivity test. */
-  #nextTestAt = -Infinity
+  #nextConnectivityTestAt = -Infinity
   #awaitsEcho = false
   /** How much later than planned the echo was requested. */
-  #lateMs = 0
+  #testDelayMs = 0
 
   constructor(
     config: GossipConfig,
@@ -42,10 +42,10 @@ export class BackupObserver {
   /** When the connectivity test is due, which is once two watched members are overdue. */
   get dueAt(): number {
     if (this.#memberList.liveCount <= this.#watchlist.regular.length) return Infinity
-    return Math.max(this.#nextTestAt, this.#twoOverdueAt)
+    return Math.max(this.#nextConnectivityTestAt, this.#twoMembersOverdueAt)
   }
 
-  get #twoOverdueAt(): number {
+  get #twoMembersOverdueAt(): number {
     return getSecondOldestHeartbeat(this.#watchlist.regular) + this.#rotation.overdueMs
   }
 
@@ -58,20 +58,20 @@ export class BackupObserver {
    */
   check(soonest: number, now: number): void {
     if (now < this.dueAt) return
-    this.#lateMs = Math.max(0, now - Math.max(this.dueAt, soonest))
-    this.#nextTestAt = now + 2 * this.#config.heartbeatIntervalMs
+    this.#testDelayMs = Math.max(0, now - Math.max(this.dueAt, soonest))
+    this.#nextConnectivityTestAt = now + 2 * this.#config.heartbeatIntervalMs
     this.#awaitsEcho = true
     for (const member of this.#heartbeats.observers) this.#heartbeats.ping(member, now)
   }
 
   /** Handles an echo by watching additional members, because the overdue ones may be their only observers. */
   onEcho(now: number): void {
-    const isNeeded = this.#awaitsEcho && now >= this.#twoOverdueAt
+    const isNeeded = this.#awaitsEcho && now >= this.#twoMembersOverdueAt
     this.#awaitsEcho = false
     if (!isNeeded) return
     const { rings, self } = this.#memberList
     for (const member of rings[0].preceding(self, maxRingDistance))
-      this.#watchlist.watchTemporarily(member, now, this.#lateMs)
+      this.#watchlist.watchTemporarily(member, now, this.#testDelayMs)
   }
 
   /** Whether this peer is among a suspect's first `count` successors on the ring, not counting other suspects. */

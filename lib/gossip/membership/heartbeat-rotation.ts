@@ -4,7 +4,7 @@ import type { Member } from './member.js'
 import type { PhiAccrualDetector } from './phi.js'
 
 /** Heartbeats alternate between observers when there are at least this many. */
-const minObservers = 4
+const minObserversToAlternate = 4
 /** How many heartbeats ahead a silent member's other observers can be, if this peer missed the last one sent to it. */
 const maxObserverLeadBeats = 3
 /** How many heartbeats a member's exchange partners can be ahead of a peer that isn't one of its observers. */
@@ -27,7 +27,7 @@ export class HeartbeatRotation {
 
   /** Sets the number of observers that heartbeats could alternate between. */
   setObservers(count: number): void {
-    this.#isActive = count >= minObservers
+    this.#isActive = count >= minObserversToAlternate
     if (!this.#isActive) this.#currentGroup = 0
   }
 
@@ -58,12 +58,12 @@ export class HeartbeatRotation {
   }
 
   /** How long a member is assumed to have been silent when a temporary watch starts, as after an unanswered request. */
-  get assumedSilenceMs(): number {
+  get initialWatchSilenceMs(): number {
     return this.#isActive ? this.#config.heartbeatIntervalMs : 0
   }
 
   /** Tells a detector that the heartbeat has advanced by `beats`. */
-  record(detector: PhiAccrualDetector, beats: number, now: number): void {
+  recordHeartbeat(detector: PhiAccrualDetector, beats: number, now: number): void {
     if (this.#isActive) detector.heartbeat(now, Math.min(4, beats), 2)
     else detector.heartbeat(now)
   }
@@ -72,7 +72,7 @@ export class HeartbeatRotation {
    * The highest heartbeat that any peer can have received from a silent member. That peer would ignore a suspicion with
    * a lower one.
    */
-  latestBeat(member: Member): number {
+  getMaxPossibleBeat(member: Member): number {
     if (!this.#isActive) return member.beat
     return member.beat + (member.liveness.isWatchedTemporarily ? maxPartnerLeadBeats : maxObserverLeadBeats)
   }

@@ -138,7 +138,7 @@ class PositionTable {
 
   add(position: number, members: readonly Member[]): void {
     if (members.length * 2 > this.#slots.length) this.#grow(members)
-    else this.#put(position, members[position] as Member)
+    else this.#insertPosition(position, members[position] as Member)
   }
 
   move(member: Member, position: number, members: readonly Member[]): void {
@@ -176,7 +176,7 @@ class PositionTable {
     return undefined
   }
 
-  #put(position: number, member: Member): void {
+  #insertPosition(position: number, member: Member): void {
     const hash = this.#hash(member)
     let slot = this.firstSlot(hash)
     while (this.at(slot) >= 0) slot = this.nextSlot(slot)
@@ -186,6 +186,6 @@ class PositionTable {
   #grow(members: readonly Member[]): void {
     this.#slots = new Int32Array(this.#slots.length * 2)
     this.#mask = this.#slots.length - 1
-    for (const [position, member] of members.entries()) this.#put(position, member)
+    for (const [position, member] of members.entries()) this.#insertPosition(position, member)
   }
 }

@@ -14,7 +14,7 @@ export const membershipMessageTtlMs = 60_000
 /** Appends a suspect, dead or alive message about a member's heartbeat to the local log. */
 export type Announce = (kind: Kind, member: Member, beat: number, now: number) => void
 
-export function encodeSubject({ identity }: Member, beat: number): Uint8Array {
+export function encodeMembershipMessage({ identity }: Member, beat: number): Uint8Array {
   const writer = new Writer(64)
   writer.text(identity.name)
   writer.varint(identity.incarnation)
@@ -23,7 +23,7 @@ export function encodeSubject({ identity }: Member, beat: number): Uint8Array {
 }
 
 /** Decodes which peer a membership message is about. Returns undefined if it is malformed. */
-export function readSubject(entry: Entry): { name: string; incarnation: number; beat: number } | undefined {
+export function decodeMembershipMessage(entry: Entry): { name: string; incarnation: number; beat: number } | undefined {
   try {
     const reader = new Reader(viewValue(entry))
     return { name: readName(reader), incarnation: reader.counter(), beat: reader.counter() }

@@ -43,11 +43,11 @@ export interface PhiAccrualOptions {
  */
 export class PhiAccrualDetector {
   /** The time of the latest heartbeat, or NaN if there hasn't been one. */
-  #last = NaN
+  #lastHeartbeatAt = NaN
   /** When the current sample started, and the number of heartbeats since then. */
   #sampleStartedAt = NaN
-  #count = 0
-  #next = 0
+  #heartbeatsInSample = 0
+  #nextSampleIndex = 0
   readonly #intervals: number[] = []
   readonly #windowSize: number
   readonly #maxIntervalMs: number
@@ -65,14 +65,14 @@ export class PhiAccrualDetector {
 
   /** The time of the latest heartbeat, or `undefined` if there hasn't been one. */
   get lastHeartbeat(): number | undefined {
-    return Number.isNaN(this.#last) ? undefined : this.#last
+    return Number.isNaN(this.#lastHeartbeatAt) ? undefined : this.#lastHeartbeatAt
   }
 
   /** Starts waiting for a heartbeat as if one had arrived at `now`, without recording an interval. */
   expect(now: number): void {
-    this.#last = now
+    this.#lastHeartbeatAt = now
     this.#sampleStartedAt = now
-    this.#count = 0
+    this.#heartbeatsInSample = 0
   }
 
   /**
@@ -83,15 +83,18 @@ export class PhiAccrualDetector {
    *   only every other heartbeat, and learns about some of the rest from other messages at irregular times.
    */
   heartbeat(now: number, count = 1, countMin = 1): void {
-    this.#last = now
-    this.#count += count
-    if (this.#count < countMin) return
+    this.#lastHeartbeatAt = now
+    this.#heartbeatsInSample += count
+    if (this.#heartbeatsInSample < countMin) return
     if (now > this.#sampleStartedAt) {
-      this.#intervals[this.#next] = Math.min((now - this.#sampleStartedAt) / this.#count, this.#maxIntervalMs)
-      this.#next = (this.#next + 1) % this.#windowSize
+      this.#intervals[this.#nextSampleIndex] = Math.min(
+        (now - this.#sampleStartedAt) / this.#heartbeatsInSample,
+        this.#maxIntervalMs,
+      )
+      this.#nextSampleIndex = (this.#nextSampleIndex + 1) % this.#windowSize
     }
     this.#sampleStartedAt = now
-    this.#count = 0
+    this.#heartbeatsInSample = 0
   }
 
   /**
@@ -99,7 +102,7 @@ export class PhiAccrualDetector {
    * and couldn't receive anything.
    */
   forgive(ms: number, now: number): void {
-    this.#last = Math.min(now, this.#last + ms)
+    this.#lastHeartbeatAt = Math.min(now, this.#lastHeartbeatAt + ms)
     this.#sampleStartedAt = Math.min(now, this.#sampleStartedAt + ms)
   }
 
@@ -108,16 +111,16 @@ export class PhiAccrualDetector {
    * stop.
    */
   phi(now: number): number {
-    if (Number.isNaN(this.#last)) return 0
+    if (Number.isNaN(this.#lastHeartbeatAt)) return 0
     const { mean, deviation } = this.#distribution()
-    return zScoreToPhi((now - this.#last - mean - this.#acceptablePauseMs) / deviation)
+    return zScoreToPhi((now - this.#lastHeartbeatAt - mean - this.#acceptablePauseMs) / deviation)
   }
 
   /** Returns the time at which phi will reach `threshold` if no more heartbeats arrive. */
   deadline(threshold: number): number {
-    if (Number.isNaN(this.#last)) return Infinity
+    if (Number.isNaN(this.#lastHeartbeatAt)) return Infinity
     const { mean, deviation } = this.#distribution()
-    return this.#last + mean + this.#acceptablePauseMs + deviation * phiToZScore(threshold)
+    return this.#lastHeartbeatAt + mean + this.#acceptablePauseMs + deviation * phiToZScore(threshold)
   }
 
   /**

@@ -28,7 +28,7 @@ export class ResumeDetector {
   #nextRound = Infinity
   #membersToQuery: Member[] = []
   /** The heartbeat of each member not heard from since the sleep, recorded after the buffered messages were read. */
-  readonly #beats = new Map<Member, number>()
+  readonly #heartbeatsAfterResume = new Map<Member, number>()
 
   constructor(config: GossipConfig, memberList: MemberList, requests: ExchangeRequests, now: number) {
     this.#memberList = memberList
@@ -50,7 +50,7 @@ export class ResumeDetector {
     memberList.staleInput = { from, until: now + staleInputMs }
     this.#wokeAt = this.#nextRound = now
     this.#membersToQuery = []
-    this.#beats.clear()
+    this.#heartbeatsAfterResume.clear()
     for (const member of memberList.members()) {
       if (member !== memberList.self) LivenessState.markUnverified(member, from)
     }
@@ -66,7 +66,8 @@ export class ResumeDetector {
     let isOver = false
     if (this.#membersToQuery.length === 0) {
       const unverified = this.#memberList.members().filter(({ liveness }) => liveness.lastSeenBeforeSleep < Infinity)
-      if (now >= this.#memberList.staleInput.until) for (const member of unverified) this.#compareBeat(member, now)
+      if (now >= this.#memberList.staleInput.until)
+        for (const member of unverified) this.#markAliveIfAdvanced(member, now)
       this.#membersToQuery = unverified.filter(
         ({ isLive, liveness }) => isLive && liveness.lastSeenBeforeSleep < Infinity,
       )
@@ -75,14 +76,14 @@ export class ResumeDetector {
     for (const member of this.#membersToQuery.splice(0, thresholds.maxQueriedPeers))
       this.#requests.sendDigest(member, 'regular', now)
     if (this.#membersToQuery.length > 0) crossings.maxQueriedPeers++
-    if (isOver) this.#beats.clear()
+    if (isOver) this.#heartbeatsAfterResume.clear()
     this.#nextRound = isOver ? Infinity : now + (this.#membersToQuery.length > 0 ? groupMs : roundMs)
   }
 
   /** Even if this peer can't reach a member, an advancing heartbeat relayed by other peers shows that it is running. */
-  #compareBeat(member: Member, now: number): void {
-    const before = this.#beats.get(member) ?? Infinity
+  #markAliveIfAdvanced(member: Member, now: number): void {
+    const before = this.#heartbeatsAfterResume.get(member) ?? Infinity
     if (member.state === 'alive' && member.beat > before) this.#memberList.markAliveAt(member, now, now)
-    else this.#beats.set(member, member.beat)
+    else this.#heartbeatsAfterResume.set(member, member.beat)
   }
 }

@@ -27,28 +27,28 @@ export class Ring {
   }
 
   add(member: Member): void {
-    const at = this.#find(this.#positionOf(member), member.name)
+    const at = this.#findIndex(this.#positionOf(member), member.name)
     if (this.#members[at] !== member) this.#members.splice(at, 0, member)
   }
 
   remove(member: Member): void {
-    const at = this.#find(this.#positionOf(member), member.name)
+    const at = this.#findIndex(this.#positionOf(member), member.name)
     if (this.#members[at] === member) this.#members.splice(at, 1)
   }
 
   /** The next `count` members after `member`. */
   following(member: Member, count: number): Member[] {
-    return this.#walk(member, count, 1)
+    return this.#collectNeighbors(member, count, 1)
   }
 
   /** The previous `count` members before `member`. */
   preceding(member: Member, count: number): Member[] {
-    return this.#walk(member, count, -1)
+    return this.#collectNeighbors(member, count, -1)
   }
 
-  #walk(member: Member, count: number, step: 1 | -1): Member[] {
+  #collectNeighbors(member: Member, count: number, step: 1 | -1): Member[] {
     const size = this.#members.length
-    const start = this.#find(this.#positionOf(member), member.name)
+    const start = this.#findIndex(this.#positionOf(member), member.name)
     const found: Member[] = []
     // If the member isn't on the ring, `start` already points to its successor.
     const inside = this.#members[start] === member
@@ -70,10 +70,10 @@ export class Ring {
     const members = this.#members
     const size = members.length
     const from = this.#positionOf(self)
-    const index = this.#find(from, self.name)
+    const index = this.#findIndex(from, self.name)
     const inside = members[index] === self ? 1 : 0
     const start = index + inside
-    const total = until === from ? size - inside : (this.#find(until, '') - start + size) % size
+    const total = until === from ? size - inside : (this.#findIndex(until, '') - start + size) % size
     const arcs: Arc[] = []
     const parts = Math.min(count, total)
     for (let part = 0; part < parts; part++) {
@@ -94,7 +94,7 @@ export class Ring {
   }
 
   /** Removes members from an arc, so that no relay sends to them. Returns the smaller arcs that remain. */
-  without(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
+  excludeFromArc(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
     const { head, until } = arc
     const distance = (position: number): number => (position - this.#positionOf(head)) >>> 0
     let first = excluded.has(head) ? head : undefined
@@ -103,12 +103,12 @@ export class Ring {
         first = member
     if (first === undefined) return [arc]
     const after = until === this.#positionOf(first) ? [] : this.arcs(first, until, 1, reachable)
-    const rest = after.flatMap((each) => this.without(each, excluded, reachable))
+    const rest = after.flatMap((each) => this.excludeFromArc(each, excluded, reachable))
     return first === head ? rest : [{ head, until: this.#positionOf(first) }, ...rest]
   }
 
   /** Returns the index of a ring position, or the index at which it would be inserted. Ties are broken by name. */
-  #find(position: number, name: string): number {
+  #findIndex(position: number, name: string): number {
     const members = this.#members
     let low = 0
     let high = members.length

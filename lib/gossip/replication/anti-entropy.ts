@@ -15,7 +15,7 @@ const maxDiscoveryIntervalMs = 200
  * Multiplies the interval in a quiet cluster, because heartbeats also compare summaries. This doesn't apply if
  * heartbeats are less frequent than exchanges.
  */
-const quietFactor = 5
+const quietIntervalFactor = 5
 /**
  * If a quiet interval passes without a mismatch or a loss, the next one is twice as long, up to this limit. Only
  * digests compare tables, so the limit lets peers converge within 15 s even if one digest has to be retried.
@@ -47,9 +47,9 @@ export class AntiEntropy {
   /** The number of known peers at the last periodic exchange. */
   #previousMemberCount = 0
   /** Whether the next exchange is delayed because the cluster was quiet. If so, it shares a heartbeat's wake-up. */
-  #isQuiet = false
+  #isBackedOff = false
   /** Whether the next exchange is delayed even longer, because the previous interval was also quiet. */
-  #isIdle = false
+  #isFullyBackedOff = false
   /** The value of `#anomalyCount` at the last periodic exchange. */
   #previousAnomalyCount = 0
 
@@ -62,27 +62,27 @@ export class AntiEntropy {
   }
 
   get isQuiet(): boolean {
-    return this.#isQuiet
+    return this.#isBackedOff
   }
 
   /** When the next periodic exchange is due, unless a heartbeat is lost. */
   get nextExchange(): number {
-    return this.#isIdle && this.#anomalyCount !== this.#previousAnomalyCount ? -Infinity : this.#nextExchange
+    return this.#isFullyBackedOff && this.#anomalyCount !== this.#previousAnomalyCount ? -Infinity : this.#nextExchange
   }
 
   get nextWake(): number {
-    return Math.min(this.#isQuiet ? Infinity : this.#nextExchange, this.#deps.gapDetector.nextWake)
+    return Math.min(this.#isBackedOff ? Infinity : this.#nextExchange, this.#deps.gapDetector.nextWake)
   }
 
   tick(now: number): void {
     const { memberList, random, gapDetector } = this.#deps
     const repair = gapDetector.takeRepair(now)
-    if (repair !== undefined) this.#repair(repair, now)
-    if (this.#isQuiet && !memberList.isQuiet(now)) {
-      this.#isQuiet = this.#isIdle = false
+    if (repair !== undefined) this.#sendRepairRequest(repair, now)
+    if (this.#isBackedOff && !memberList.isQuiet(now)) {
+      this.#isBackedOff = this.#isFullyBackedOff = false
       this.#nextExchange = Math.min(this.#nextExchange, now + this.#intervalMs * random.unit())
     }
-    if (now >= this.#nextExchange || (this.#isIdle && this.#hasAnomalies(now))) this.exchange(now)
+    if (now >= this.#nextExchange || (this.#isFullyBackedOff && this.#hasAnomalies(now))) this.exchange(now)
   }
 
   /** The total number of repairs, unanswered requests and table mismatches. */
@@ -95,7 +95,7 @@ export class AntiEntropy {
     return this.#anomalyCount !== this.#previousAnomalyCount || this.#deps.watchlist.isLossy(now)
   }
 
-  #repair(repair: Repair, now: number): void {
+  #sendRepairRequest(repair: Repair, now: number): void {
     const { memberList, requests, exchanges, gapDetector } = this.#deps
     const member = memberList.getByName(repair.partner)
     if (member === undefined) return requests.sendFullDigest(repair.partner, now)
@@ -130,12 +130,12 @@ export class AntiEntropy {
     this.#intervalMs = Math.min(gossipIntervalMs, this.#intervalMs * 2, isGrowing ? maxDiscoveryIntervalMs : Infinity)
     this.#previousMemberCount = memberList.size
     const canBackOff = this.#intervalMs === gossipIntervalMs && heartbeatIntervalMs <= gossipIntervalMs
-    const wasQuiet = this.#isQuiet && !this.#hasAnomalies(now)
+    const wasQuiet = this.#isBackedOff && !this.#hasAnomalies(now)
     this.#previousAnomalyCount = this.#anomalyCount
-    this.#isQuiet = canBackOff && memberList.isQuiet(now)
-    const usualMs = this.#isQuiet ? this.#intervalMs * quietFactor : this.#intervalMs
-    this.#isIdle = this.#isQuiet && wasQuiet && usualMs < maxIdleIntervalMs
-    const intervalMs = this.#isIdle ? Math.min(2 * usualMs, maxIdleIntervalMs) : usualMs
+    this.#isBackedOff = canBackOff && memberList.isQuiet(now)
+    const usualMs = this.#isBackedOff ? this.#intervalMs * quietIntervalFactor : this.#intervalMs
+    this.#isFullyBackedOff = this.#isBackedOff && wasQuiet && usualMs < maxIdleIntervalMs
+    const intervalMs = this.#isFullyBackedOff ? Math.min(2 * usualMs, maxIdleIntervalMs) : usualMs
     this.#nextExchange = now + intervalMs * (0.9 + 0.2 * random.unit())
   }
 }

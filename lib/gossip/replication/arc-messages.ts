@@ -5,7 +5,7 @@ import type { Sections } from '../wire/sections.js'
 import type { Outbox } from './outbox.js'
 
 /** The size of the ring number and the end of the arc, which sit between the header and the sections. */
-const arcBytes = 5
+const arcHeaderBytes = 5
 /** Replaces the ring number if the receiver must not relay the message. */
 export const directMarker = 2
 
@@ -25,7 +25,7 @@ export class ArcMessages {
   start(): Writer {
     const writer = this.#outbox.startMessage(Message.news, this.#writer)
     this.#headerBytes = writer.length
-    for (let i = 0; i < arcBytes; i++) writer.u8(0)
+    for (let i = 0; i < arcHeaderBytes; i++) writer.u8(0)
     return writer
   }
 
@@ -45,9 +45,9 @@ export class ArcMessages {
 
   /** Sends a message to the head of each arc. With `any`, the outbox chooses the route. */
   send(message: Uint8Array, ring: 0 | 1, arcs: readonly Arc[], via: 'stream' | 'any'): void {
-    const body = message.subarray(this.#headerBytes + arcBytes)
+    const body = message.subarray(this.#headerBytes + arcHeaderBytes)
     for (const { head, until } of arcs) {
-      const start = message.slice(0, this.#headerBytes + arcBytes)
+      const start = message.slice(0, this.#headerBytes + arcHeaderBytes)
       this.setArc(start, ring, until)
       if (via === 'stream') this.#outbox.stream('news', head.name, [start, body])
       else this.#outbox.send('news', head, [start, body])

@@ -66,25 +66,25 @@ export class Broadcast {
   /** The local log has been sent up to this version. */
   #sentVersion = 0
   /** The last local version that wasn't sent to anyone, because there were no live peers. */
-  #noPeersVersion = 0
+  #lastVersionWithoutPeers = 0
   readonly #sentByDatagram = { from: 0, to: 0 }
   /** Members that contacted this peer first, so the others may not know them yet. Bounded by the number of members. */
   readonly #joiners = new Set<Member>()
-  #joinersDue = 0
+  #announceJoinersAt = 0
   #pendingBytes = 0
   /** Nothing is sent before this time, because connections are congested. A drained connection resets it. */
   #blockedUntil = -Infinity
   /** The congested arcs that are holding up the broadcast while other arcs could accept more. */
-  #delaying: { readonly arcs: readonly Arc[]; readonly since: number } | undefined
+  #blockingArcs: { readonly arcs: readonly Arc[]; readonly since: number } | undefined
   /** The total time for which each peer has delayed the others since the local log was last fully sent. */
-  readonly #delays = new Map<Member, number>()
+  readonly #delayMsByMember = new Map<Member, number>()
   /** When to send the next entries, or Infinity. */
   #dueAt = Infinity
   /** When to repeat the latest direct broadcast (the entries after `#repeatFrom`), or Infinity if none is pending. */
-  #repeatDue = Infinity
-  #repeatFrom = 0
+  #repeatAt = Infinity
+  #repeatFromVersion = 0
   /** The version of the latest local entry that declares a peer dead. */
-  #deathVersion = 0
+  #deathReportVersion = 0
   readonly #rebroadcastBuffer = new RebroadcastBuffer()
 
   constructor({ config, memberList, legacyMode, outbox, sections, arcMessages, flow, laggards }: Deps) {
@@ -101,12 +101,12 @@ export class Broadcast {
   /** Starts an incarnation with no pending bytes, because joining peers request the whole log. */
   start(): void {
     this.#sentVersion = this.#sentByDatagram.from = this.#sentByDatagram.to = 0
-    this.#deathVersion = this.#noPeersVersion = 0
+    this.#deathReportVersion = this.#lastVersionWithoutPeers = 0
     this.#flow.restart()
     this.#dueAt = -Infinity
     this.#pendingBytes = 0
     this.#blockedUntil = -Infinity
-    this.#repeatDue = Infinity
+    this.#repeatAt = Infinity
     this.#joiners.clear()
   }
 
@@ -147,14 +147,14 @@ export class Broadcast {
 
   /** Schedules the announcement of a member that contacted this peer first. */
   introduce(member: Member, now: number): void {
-    if (this.#memberList.isWithheld(member, now)) return
-    if (this.#joiners.size === 0) this.#joinersDue = now + joinerBatchMs
+    if (this.#memberList.isLogWithheld(member, now)) return
+    if (this.#joiners.size === 0) this.#announceJoinersAt = now + joinerBatchMs
     this.#joiners.add(member)
   }
 
   /** Call after writing a dead message. It must not depend on relays, which may have died at the same time. */
   avoidRelays(): void {
-    this.#deathVersion = this.#memberList.self.maxVersion
+    this.#deathReportVersion = this.#memberList.self.maxVersion
   }
 
   /** Sends the pending entries by datagram to a member that was just declared dead, so it can refute the claim. */
@@ -181,21 +181,21 @@ export class Broadcast {
   }
 
   /** Records that a newly opened connection hasn't carried any of the entries sent so far. */
-  connected(peer: string): void {
+  onConnected(peer: string): void {
     const member = this.#memberList.getByName(peer)
     if (member !== undefined) ReplicationState.markBypassed(member, this.#sentVersion)
   }
 
   /** Called when a connection closes, which discards its backlog. */
-  disconnected(peer: string): void {
+  onDisconnected(peer: string): void {
     const member = this.#memberList.getByName(peer)
     if (member !== undefined) ConnectionState.clearBacklog(member)
     this.unblock()
   }
 
   nextWake(now: number): number {
-    const joinersDue = this.#joiners.size > 0 ? this.#joinersDue : Infinity
-    const others = Math.min(this.#repeatDue, joinersDue, this.#laggards.nextWake)
+    const joinersDue = this.#joiners.size > 0 ? this.#announceJoinersAt : Infinity
+    const others = Math.min(this.#repeatAt, joinersDue, this.#laggards.nextWake)
     if (this.#sentVersion === this.#memberList.self.maxVersion) return others
     return Math.min(others, Math.max(this.#dueAt, this.#blockedUntil, this.#flow.readyAt(now)))
   }
@@ -203,19 +203,19 @@ export class Broadcast {
   flush(now: number): void {
     const { self } = this.#memberList
     this.#rebroadcastBuffer.expire(now)
-    if (this.#joiners.size > 0 && now >= this.#joinersDue) this.#announceJoiners(now)
-    if (now >= this.#repeatDue) this.#repeat(now)
+    if (this.#joiners.size > 0 && now >= this.#announceJoinersAt) this.#announceJoiners(now)
+    if (now >= this.#repeatAt) this.#repeatOnSecondRing(now)
     this.#laggards.tick(now)
     if (this.#sentVersion === self.maxVersion) return
     if (this.#memberList.liveCount === 0) {
-      this.#sentVersion = this.#noPeersVersion = self.maxVersion
+      this.#sentVersion = this.#lastVersionWithoutPeers = self.maxVersion
       this.#pendingBytes = 0
     } else if (now < Math.max(this.#dueAt, this.#blockedUntil)) return
     else if (!this.sendDatagram(now)) this.#sendStream(now)
     if (this.#sentVersion < self.maxVersion) return
     this.#dueAt = Infinity
-    this.#delaying = undefined
-    if (this.#delays.size > 0) this.#delays.clear()
+    this.#blockingArcs = undefined
+    if (this.#delayMsByMember.size > 0) this.#delayMsByMember.clear()
   }
 
   /**
@@ -223,14 +223,14 @@ export class Broadcast {
    * receive it over their open connections, so that they don't mistake the disconnect for a crash.
    */
   leave(neighbors: Iterable<Member>, now: number): void {
-    this.#repeat(now)
+    this.#repeatOnSecondRing(now)
     const { self } = this.#memberList
     const writer = this.#messages.start()
     const from = self.maxVersion - 1
     this.#sections.write(writer, self, from, this.#outbox.maxDatagramBytes, 'atLeastOne', now)
     this.#sentVersion = self.maxVersion
     const message = this.#messages.finish(writer)
-    const arcs = this.#arcs(0, self.identity.positions[0])
+    const arcs = this.#splitIntoArcs(0, self.identity.positions[0])
     const heads = new Set(arcs.map(({ head }) => head))
     // Each of these arcs ends at its own head, so the neighbor doesn't relay the message.
     const others = [...neighbors].filter((head) => head.isLive && !heads.has(head))
@@ -241,8 +241,8 @@ export class Broadcast {
 
   /** The arc heads whose connections have carried every batch that was broadcast after `version`. */
   getHeadsWithAllBatches(version: number): Member[] {
-    if (this.#noPeersVersion > version) return []
-    const heads = this.#arcs(0, this.#memberList.self.identity.positions[0]).map(({ head }) => head)
+    if (this.#lastVersionWithoutPeers > version) return []
+    const heads = this.#splitIntoArcs(0, this.#memberList.self.identity.positions[0]).map(({ head }) => head)
     return heads.filter(({ replication }) => replication.bypassedVersion <= version)
   }
 
@@ -261,15 +261,16 @@ export class Broadcast {
     const isSmall = this.#memberList.liveCount <= thresholds.maxDirectPeers
     if (!isSmall) crossings.maxDirectPeers++
     if (isSmall && this.#memberList.allSupport('direct')) {
-      if (this.#repeatDue === Infinity) this.#repeatDue = now + repeatAfterMs
+      if (this.#repeatAt === Infinity) this.#repeatAt = now + repeatAfterMs
       // Only the latest datagram needs repeating, because it reveals the loss of any earlier one.
-      this.#repeatFrom = this.#sentVersion
+      this.#repeatFromVersion = this.#sentVersion
       this.#sendDirectly(message, now)
     } else {
-      const hasDeath = this.#deathVersion > this.#sentVersion && this.#memberList.liveCount <= maxDirectDeathReports
-      if (hasDeath) this.#sendToEach(message)
-      else this.#sendSmall(message, 0, now)
-      this.#sendSmall(message, 1, now)
+      const hasDeath =
+        this.#deathReportVersion > this.#sentVersion && this.#memberList.liveCount <= maxDirectDeathReports
+      if (hasDeath) this.#sendToAllWithoutRelay(message)
+      else this.#sendSmallMessage(message, 0, now)
+      this.#sendSmallMessage(message, 1, now)
     }
     this.#sentVersion = to
     this.#pendingBytes = 0
@@ -298,7 +299,7 @@ export class Broadcast {
     return true
   }
 
-  #sendSmall(message: Uint8Array, ring: 0 | 1, now: number): void {
+  #sendSmallMessage(message: Uint8Array, ring: 0 | 1, now: number): void {
     const arcs = this.#getOriginArcs(ring, now).filter(({ head }) => !this.#isBlocked(head))
     this.#messages.send(message, ring, arcs, 'any')
   }
@@ -322,23 +323,23 @@ export class Broadcast {
   }
 
   /** Sends each live peer an arc that ends at that peer, which every release understands as "don't relay". */
-  #sendToEach(message: Uint8Array): void {
+  #sendToAllWithoutRelay(message: Uint8Array): void {
     const { rings, self } = this.#memberList
     const arcs = rings[0].following(self, Infinity).map((head) => ({ head, until: head.identity.positions[0] }))
     this.#messages.send(message, 0, arcs, 'any')
   }
 
   /** Repeats the latest direct broadcast on the second ring. */
-  #repeat(now: number): void {
-    if (this.#repeatDue === Infinity) return
-    this.#repeatDue = Infinity
+  #repeatOnSecondRing(now: number): void {
+    if (this.#repeatAt === Infinity) return
+    this.#repeatAt = Infinity
     // Laggards indicate scarce bandwidth and a busy writer, whose next entries will reveal a loss anyway.
     if (this.#laggards.current(now).size > 0) return
     const { self } = this.#memberList
     const writer = this.#messages.start()
-    const from = this.#repeatFrom
+    const from = this.#repeatFromVersion
     const to = this.#sections.write(writer, self, from, this.#outbox.maxDatagramBytes, 'whatFits', now)
-    if (to > from) this.#sendSmall(this.#messages.finish(writer), 1, now)
+    if (to > from) this.#sendSmallMessage(this.#messages.finish(writer), 1, now)
   }
 
   #sendStream(now: number): void {
@@ -346,7 +347,7 @@ export class Broadcast {
     this.#accumulateDelays(now)
     // Any burst briefly fills the connections, and switching routes would let later batches overtake earlier ones.
     const isWorthWaitingFor = (member: Member): boolean => {
-      const waitedMs = Math.max(now - member.connection.blockingSince, this.#delays.get(member) ?? 0)
+      const waitedMs = Math.max(now - member.connection.blockingSince, this.#delayMsByMember.get(member) ?? 0)
       return waitedMs < congestionTimeoutMs ? member.state === 'alive' : isReachable(member)
     }
     while (this.#sentVersion < self.maxVersion) {
@@ -358,7 +359,7 @@ export class Broadcast {
         const waited = Math.max(...full.map(({ head }) => head.connection.blockingSince)) + congestionTimeoutMs
         this.#blockedUntil = full.length === arcs.length ? now + congestionTimeoutMs : waited
         if (this.#blockedUntil > now) {
-          if (full.length < arcs.length) this.#delaying = { arcs: full, since: now }
+          if (full.length < arcs.length) this.#blockingArcs = { arcs: full, since: now }
           return
         }
       }
@@ -380,10 +381,10 @@ export class Broadcast {
   }
 
   #accumulateDelays(now: number): void {
-    if (this.#delaying === undefined) return
-    const { arcs, since } = this.#delaying
-    for (const { head } of arcs) this.#delays.set(head, (this.#delays.get(head) ?? 0) + now - since)
-    this.#delaying = undefined
+    if (this.#blockingArcs === undefined) return
+    const { arcs, since } = this.#blockingArcs
+    for (const { head } of arcs) this.#delayMsByMember.set(head, (this.#delayMsByMember.get(head) ?? 0) + now - since)
+    this.#blockingArcs = undefined
   }
 
   /** Broadcasts the start of each joining peer's log, which contains its metadata. */
@@ -405,7 +406,7 @@ export class Broadcast {
     }
   }
 
-  #arcs(ring: 0 | 1, until: number, canRelay = isReachable): Arc[] {
+  #splitIntoArcs(ring: 0 | 1, until: number, canRelay = isReachable): Arc[] {
     return this.#memberList.rings[ring].arcs(this.#memberList.self, until, this.#config.arcs, canRelay)
   }
 
@@ -413,15 +414,15 @@ export class Broadcast {
   #getOriginArcs(ring: 0 | 1, now: number, canRelay = isReachable): Arc[] {
     const { self, rings } = this.#memberList
     const lagging = this.#laggards.skip(now)
-    if (lagging.size === 0) return this.#arcs(ring, self.identity.positions[ring], canRelay)
+    if (lagging.size === 0) return this.#splitIntoArcs(ring, self.identity.positions[ring], canRelay)
     const keepsUp = (member: Member): boolean => !lagging.has(member) && canRelay(member)
-    return this.#arcs(ring, self.identity.positions[ring], keepsUp).flatMap((arc) =>
-      rings[ring].without(arc, lagging, keepsUp),
+    return this.#splitIntoArcs(ring, self.identity.positions[ring], keepsUp).flatMap((arc) =>
+      rings[ring].excludeFromArc(arc, lagging, keepsUp),
     )
   }
 
   #sendOnRing(message: Uint8Array, ring: 0 | 1): void {
-    this.#messages.send(message, ring, this.#arcs(ring, this.#memberList.self.identity.positions[ring]), 'any')
+    this.#messages.send(message, ring, this.#splitIntoArcs(ring, this.#memberList.self.identity.positions[ring]), 'any')
   }
 
   /**

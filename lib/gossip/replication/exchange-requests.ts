@@ -18,23 +18,23 @@ const responseTimeoutMs = 1_000
 /** A full digest is sent after this many exchanges have found a mismatch but failed to repair it. */
 const maxFailedRepairs = 3
 /** A full digest is sent after this many members have returned, as their logs would compete for one datagram. */
-const maxReturns = 16
+const maxReturnedMembers = 16
 
 /**
  * Why an exchange was started: `repair` resolves a mismatch, `join` requests the log list, and `probe` tests whether
  * datagrams reach a peer that connections can't.
  */
-export type Purpose = 'regular' | 'repair' | 'join' | 'probe'
+export type ExchangePurpose = 'regular' | 'repair' | 'join' | 'probe'
 
 /** A request that is waiting for its response. */
 export interface OpenRequest {
   readonly partner: string
-  readonly purpose: Purpose
+  readonly purpose: ExchangePurpose
   readonly at: number
 }
 
 /** Which logs a digest lists: the recently changed ones, those plus as many others as fit in a datagram, or all. */
-type Scope = 'recent' | 'datagram' | 'all'
+type DigestScope = 'recent' | 'datagram' | 'all'
 
 interface Deps {
   readonly config: GossipConfig
@@ -52,11 +52,11 @@ export class ExchangeRequests {
   readonly counts = { regular: 0, pulled: 0, unanswered: 0 }
   readonly #deps: Deps
   /** The open requests by token, oldest first. Limited to `maxExchanges` entries. */
-  readonly #open = new Map<number, OpenRequest>()
+  readonly #openRequests = new Map<number, OpenRequest>()
   #nextToken = 1
   #failedRepairs = 0
   /** Counts returning members. A full digest only halves the count, as the partner may be missing the same logs. */
-  #returns = 0
+  #returnedMemberCount = 0
   /** The ring position where the last digest's range ended. */
   #nextRingPosition: number
 
@@ -68,32 +68,32 @@ export class ExchangeRequests {
   // ---- open requests
 
   /** Records a request, and returns the token that its response will carry. */
-  open(partner: string, purpose: Purpose, now: number): number {
+  open(partner: string, purpose: ExchangePurpose, now: number): number {
     const token = this.#nextToken++
-    this.#open.set(token, { partner, purpose, at: now })
+    this.#openRequests.set(token, { partner, purpose, at: now })
     if (purpose === 'repair') this.counts.pulled++
     else this.counts.regular++
-    if (dropOldest(this.#open, thresholds.maxExchanges)) crossings.maxExchanges++
+    if (dropOldest(this.#openRequests, thresholds.maxExchanges)) crossings.maxExchanges++
     return token
   }
 
   get isIdle(): boolean {
-    return this.#open.size === 0
+    return this.#openRequests.size === 0
   }
 
   get(token: number): OpenRequest | undefined {
-    return this.#open.get(token)
+    return this.#openRequests.get(token)
   }
 
   close(token: number): void {
-    this.#open.delete(token)
+    this.#openRequests.delete(token)
   }
 
   /** Drops the requests that have timed out, and temporarily adds their partners to the watchlist. */
   expire(now: number): void {
-    for (const [token, { partner, at }] of this.#open) {
+    for (const [token, { partner, at }] of this.#openRequests) {
       if (at > now - responseTimeoutMs) break
-      this.#open.delete(token)
+      this.#openRequests.delete(token)
       this.counts.unanswered++
       const member = this.#deps.memberList.getByName(partner)
       if (member !== undefined) this.#deps.watchlist.watchTemporarily(member, now)
@@ -175,14 +175,14 @@ export class ExchangeRequests {
   }
 
   /** Called when a dead or forgotten member is alive again. */
-  memberReturned(): void {
-    this.#returns++
+  onMemberReturned(): void {
+    this.#returnedMemberCount++
   }
 
   /** Widens the scope to all logs if a mismatch persists or a partition has healed. */
-  #chooseScope(usual: Scope): Scope {
-    if (this.#failedRepairs < maxFailedRepairs && this.#returns < maxReturns) return usual
-    this.#returns >>= 1
+  #chooseScope(usual: DigestScope): DigestScope {
+    if (this.#failedRepairs < maxFailedRepairs && this.#returnedMemberCount < maxReturnedMembers) return usual
+    this.#returnedMemberCount >>= 1
     this.#failedRepairs = 0
     return 'all'
   }
@@ -202,10 +202,10 @@ export class ExchangeRequests {
     return writer.take()
   }
 
-  #writeDigest(token: number, flags: number, scope: Scope, now: number, beat?: number): Uint8Array {
+  #writeDigest(token: number, flags: number, scope: DigestScope, now: number, beat?: number): Uint8Array {
     const { memberList, outbox, flow, tables } = this.#deps
     const writer = outbox.startMessage(Message.digest, undefined, beat)
-    const summary = memberList.summaryValue(now)
+    const summary = memberList.getSummaryHash(now)
     const room = Math.floor((outbox.maxDatagramBytes - writer.length - 60) / maxEntryBytes)
     const recent = memberList.othersRecentlyChanged(now)
     const listed = scope === 'all' ? [] : recent.reverse().slice(0, room - 1)

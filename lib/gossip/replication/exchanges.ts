@@ -37,10 +37,10 @@ import type { GapDetector } from './gap-detector.js'
 import type { FlowControl } from './flow.js'
 import type { Laggards } from './laggards.js'
 import type { Outbox } from './outbox.js'
-import type { Purpose, ExchangeRequests } from './exchange-requests.js'
+import type { ExchangePurpose, ExchangeRequests } from './exchange-requests.js'
 
 /** The receiver of a message, and the route that it prefers. */
-interface Partner {
+interface ExchangePartner {
   readonly name: string
   readonly incarnation: number
   /** Undefined if this incarnation is not known yet. */
@@ -61,7 +61,7 @@ interface Delta {
 }
 
 /** How a digest differs from what this peer knows. */
-interface Comparison {
+interface DigestComparison {
   /** The logs in which the partner is behind, and the IDs of those in which this peer is behind. */
   readonly needs: MissingRange[]
   readonly wants: number[]
@@ -133,7 +133,7 @@ export class Exchanges {
   }
 
   /** Called when the connection to a peer closes. */
-  disconnected(peer: string): void {
+  onDisconnected(peer: string): void {
     this.#unknownPeers.delete(peer)
   }
 
@@ -143,12 +143,12 @@ export class Exchanges {
     const partner = { name: header.name, incarnation: header.incarnation, member: sender, via }
     const digest = this.#readDigest(reader, partner, now)
     if (digest === undefined || this.#handleJoiningPeer(digest, partner, now)) return
-    const comparison = this.#compare(digest, header, sender, now)
-    this.#respond(digest, comparison, { ...partner, pulls: digest.head.pulls }, now)
+    const comparison = this.#compareDigest(digest, header, sender, now)
+    this.#respondToDigest(digest, comparison, { ...partner, pulls: digest.head.pulls }, now)
   }
 
   /** Reads a digest and closes any request it responds to. Returns undefined for the response to a seed probe. */
-  #readDigest(reader: Reader, { member, via }: Partner, now: number): Digest | undefined {
+  #readDigest(reader: Reader, { member, via }: ExchangePartner, now: number): Digest | undefined {
     const { flow, seeds } = this.#deps
     const head = readDigestHead(reader)
     if (head.isResponse && seeds.consumeProbeResponse(head.token, member, via)) return undefined
@@ -159,7 +159,7 @@ export class Exchanges {
   }
 
   /** Handles a joining peer's special cases before the comparison. Returns true if the digest is fully handled. */
-  #handleJoiningPeer({ head }: Digest, partner: Partner, now: number): boolean {
+  #handleJoiningPeer({ head }: Digest, partner: ExchangePartner, now: number): boolean {
     const { memberList, tables, requests, joining } = this.#deps
     const { token, joins, isResponse } = head
     const { name, member, via } = partner
@@ -180,10 +180,10 @@ export class Exchanges {
   }
 
   /** Compares the logs, the summaries and the table checksums. */
-  #compare(digest: Digest, header: Header, sender: Member | undefined, now: number): Comparison {
+  #compareDigest(digest: Digest, header: Header, sender: Member | undefined, now: number): DigestComparison {
     const { memberList, tables } = this.#deps
     const { needs, wants } = this.#compareLogs(digest, header, sender, now)
-    const differs = digest.head.summary !== memberList.summaryValue(now)
+    const differs = digest.head.summary !== memberList.getSummaryHash(now)
     if (sender !== undefined) {
       if (digest.tableChecksum !== undefined) tables.compare(sender, digest.tableChecksum, !differs, now)
       if (!differs) memberList.recordMatchingSummary(sender)
@@ -192,14 +192,19 @@ export class Exchanges {
   }
 
   /** Responds with a delta, or with this peer's digest if the partner's list doesn't explain a mismatch. */
-  #respond({ head, range }: Digest, { needs, wants, differs }: Comparison, requester: Partner, now: number): void {
+  #respondToDigest(
+    { head, range }: Digest,
+    { needs, wants, differs }: DigestComparison,
+    requester: ExchangePartner,
+    now: number,
+  ): void {
     const { requests, joining } = this.#deps
     const { token, isResponse, wantsReceipt } = head
     const { name, incarnation, member, via } = requester
     const isWhole = range !== undefined && range.from === range.until
     if (wantsReceipt && wants.length === 0) wants.push(getIdentity(name, incarnation).id)
     // Use the connection, so that the receipt can't overtake the report of omitted entries.
-    const partner: Partner =
+    const partner: ExchangePartner =
       wantsReceipt && member?.replication.omissionReportedAt !== undefined ? { ...requester, via: 'stream' } : requester
     if (needs.length === 0 && wants.length === 0) {
       if (isResponse) return
@@ -216,7 +221,7 @@ export class Exchanges {
     header: Header,
     sender: Member | undefined,
     now: number,
-  ): Omit<Comparison, 'differs'> {
+  ): Omit<DigestComparison, 'differs'> {
     const { memberList, gapDetector } = this.#deps
     const needs: MissingRange[] = []
     const wants = new Set<number>()
@@ -269,9 +274,9 @@ export class Exchanges {
   }
 
   /** Sends the entries that the partner is missing, and requests those that this peer is missing. */
-  #sendDelta(partner: Partner, delta: Delta, now: number): void {
+  #sendDelta(partner: ExchangePartner, delta: Delta, now: number): void {
     const { config, memberList, outbox, flow, sections, joining, transfers } = this.#deps
-    const needs = delta.needs.filter(({ member }) => !memberList.isWithheld(member, now))
+    const needs = delta.needs.filter(({ member }) => !memberList.isLogWithheld(member, now))
     const writer = outbox.startMessage(Message.delta)
     writer.varint(delta.token)
     writer.u8(delta.kind === 'request' ? 1 : 0)
@@ -293,17 +298,17 @@ export class Exchanges {
       mustPushLocalLog,
     })
 
-    if (mode.kind === 'offer') this.#inlineSmall(writer, needs, end, partner, now)
+    if (mode.kind === 'offer') this.#inlineSmallUpdates(writer, needs, end, partner, now)
     sections.end(writer)
-    this.#writeWants(writer, wants, now)
+    this.#writeRequestedLogs(writer, wants, now)
     this.#writeJoinState(writer, delta.kind, partner, now)
     this.#send(partner, writer.take())
 
-    if (mode.kind === 'offer') this.#offer(partner, needs, now)
+    if (mode.kind === 'offer') this.#offerMissingRanges(partner, needs, now)
     else if (mode.kind === 'push') transfers.push({ ...partner, canPull }, needs, mode.extent, now)
   }
 
-  #writeWants(writer: Writer, wants: readonly number[], now: number): void {
+  #writeRequestedLogs(writer: Writer, wants: readonly number[], now: number): void {
     writer.varint(wants.length)
     for (const id of wants) {
       const member = this.#deps.memberList.getById(id)
@@ -313,7 +318,7 @@ export class Exchanges {
   }
 
   /** Appends what a joining partner has asked for, if anything. */
-  #writeJoinState(writer: Writer, kind: Delta['kind'], partner: Partner, now: number): void {
+  #writeJoinState(writer: Writer, kind: Delta['kind'], partner: ExchangePartner, now: number): void {
     const { memberList, joining, tables } = this.#deps
     if (kind === 'list') {
       // The partner isn't sent the logs of its earlier incarnations, so listing them would leave it waiting.
@@ -325,7 +330,13 @@ export class Exchanges {
   }
 
   /** Writes all the missing entries if the message stays within `end` bytes. Otherwise, writes nothing. */
-  #writeIfAllFit(writer: Writer, needs: readonly MissingRange[], end: number, partner: Partner, now: number): boolean {
+  #writeIfAllFit(
+    writer: Writer,
+    needs: readonly MissingRange[],
+    end: number,
+    partner: ExchangePartner,
+    now: number,
+  ): boolean {
     const start = writer.length
     for (const { member, from } of needs) {
       if (this.#deps.sections.write(writer, member, from, end, 'whatFits', now, partner.member) === member.maxVersion)
@@ -337,20 +348,20 @@ export class Exchanges {
   }
 
   /** Moves small updates to known logs from the end of `needs` into the delta, so they don't wait behind large ones. */
-  #inlineSmall(writer: Writer, needs: MissingRange[], end: number, partner: Partner, now: number): void {
+  #inlineSmallUpdates(writer: Writer, needs: MissingRange[], end: number, partner: ExchangePartner, now: number): void {
     for (let need = needs.at(-1); need !== undefined && need.from > 0; need = needs.at(-1)) {
       if (!this.#writeIfAllFit(writer, [need], end, partner, now)) return
       needs.pop()
     }
   }
 
-  #offer({ name, member }: Partner, needs: readonly MissingRange[], now: number): void {
+  #offerMissingRanges({ name, member }: ExchangePartner, needs: readonly MissingRange[], now: number): void {
     const { offers, laggards, flow } = this.#deps
     const lags = member !== undefined && laggards.current(now).has(member)
     offers.send(name, member, needs, (version) => !lags && flow.isRecent(version, now), now)
   }
 
-  #send({ name, member, via }: Partner, bytes: Uint8Array): void {
+  #send({ name, member, via }: ExchangePartner, bytes: Uint8Array): void {
     const { outbox } = this.#deps
     if (via === 'datagram' && bytes.length <= outbox.maxDatagramBytes && outbox.isReachableByUDP(member)) {
       outbox.datagram('repair', name, [bytes])
@@ -367,7 +378,7 @@ export class Exchanges {
     flow.readRates(reader, now)
     const hasEntries = this.#readSections(reader, name, via, now)
     const wanted = readEntries(reader)
-    if (memberList.isJoining && !isRequest) this.#readList(reader, token, header, via, now)
+    if (memberList.isJoining && !isRequest) this.#handleLogList(reader, token, header, via, now)
     // An unknown sender may have introduced itself in this delta.
     const from = sender ?? memberList.getByName(name)
     const member = from?.identity.incarnation === incarnation ? from : undefined
@@ -441,7 +452,7 @@ export class Exchanges {
   }
 
   /** Reads the log list at the end of a response to a joining peer. Older releases may not send one. */
-  #readList(reader: Reader, token: number, sender: Header, via: Send['via'], now: number): void {
+  #handleLogList(reader: Reader, token: number, sender: Header, via: Send['via'], now: number): void {
     const { requests, joining } = this.#deps
     const request = requests.get(token)
     const list = reader.left > 0 ? readLogList(reader) : undefined
@@ -451,7 +462,7 @@ export class Exchanges {
   }
 
   /** Closes the request that matches a response, if it is still open, and returns its purpose. */
-  #closeRequest(token: number, from: Member, via: Send['via'], now: number): Purpose | undefined {
+  #closeRequest(token: number, from: Member, via: Send['via'], now: number): ExchangePurpose | undefined {
     const { requests, outbox, seeds } = this.#deps
     const request = requests.get(token)
     if (request === undefined) return undefined

@@ -11,7 +11,7 @@ import type { Outbox } from './outbox.js'
 /** Maximum number of bytes to resend. By default, Linux buffers no more than this per connection. */
 const maxResentBytes = 4 << 20
 /** Datagrams are assumed to arrive up to this total size. More could overflow a slow receiver's buffer. */
-const maxTrustedBytes = 8 << 10
+const maxReliableDatagramBytes = 8 << 10
 
 /** How the application's last writes survive the exit of its process. */
 export type ExitPlan =
@@ -63,7 +63,8 @@ export class ExitFlush {
     const acked = Math.max(...heads.map(ackedBy))
     const areInDatagrams = broadcast.sentByDatagram.from <= acked && broadcast.sentByDatagram.to >= writeVersion
     const doDatagramsReach = heads.some((head) => outbox.isReachableByUDP(head))
-    if (areInDatagrams && doDatagramsReach && !hasSkipped && bytes <= maxTrustedBytes) return { kind: 'covered' }
+    if (areInDatagrams && doDatagramsReach && !hasSkipped && bytes <= maxReliableDatagramBytes)
+      return { kind: 'covered' }
     if (connected.some(({ replication }) => replication.ackedVersion >= writeVersion)) return { kind: 'covered' }
 
     let readers = heads
@@ -93,7 +94,7 @@ export class ExitFlush {
     let bytes = 0
     let hasSkipped = false
     for (let from = ackedVersion; from < memberList.self.maxVersion;) {
-      const { to, message } = this.#batchAfter(from, now)
+      const { to, message } = this.#encodeBatchAfter(from, now)
       if (to === from) break
       if (to >= sentVersion) {
         arcMessages.send(message, 0, arcs, 'stream')
@@ -108,7 +109,7 @@ export class ExitFlush {
   #resend(version: number, arcs: readonly Arc[], now: number): boolean {
     const { memberList, arcMessages } = this.#deps
     for (let from = version, bytes = 0; from < memberList.self.maxVersion;) {
-      const { to, message } = this.#batchAfter(from, now)
+      const { to, message } = this.#encodeBatchAfter(from, now)
       bytes += message.length
       if (to === from || bytes > maxResentBytes) return false
       arcMessages.send(message, 0, arcs, 'stream')
@@ -117,7 +118,7 @@ export class ExitFlush {
     return true
   }
 
-  #batchAfter(version: number, now: number): { to: number; message: Uint8Array } {
+  #encodeBatchAfter(version: number, now: number): { to: number; message: Uint8Array } {
     const { memberList, sections, arcMessages } = this.#deps
     const writer = arcMessages.start()
     const to = sections.write(writer, memberList.self, version, thresholds.broadcastBatchBytes, 'atLeastOne', now)

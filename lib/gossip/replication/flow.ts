@@ -38,25 +38,25 @@ const minBurstBytes = 16 << 10
 /** Each partner keeps at least 1 / `minShareDivisor` of the combined rate limit. */
 const minShareDivisor = 16
 /** Time constant of the moving averages. */
-const averageMs = 2_000
+const averagingPeriodMs = 2_000
 /** The minimum interval between the checkpoints that record when updates were sent. */
 const checkpointIntervalMs = 50
 
 /** Limits the rate at which a peer sends its own updates. */
 export class FlowControl {
   #rate = initialRate
-  readonly #demand = new MovingAverage()
-  readonly #sent = new MovingAverage()
+  readonly #writeRateAverage = new MovingAverage()
+  readonly #sendRateAverage = new MovingAverage()
   /** When the moving average of the send rate will fall below one byte per second. */
   #idleFrom = -Infinity
   #tokens = minBurstBytes
-  #tokensAt = 0
-  #slowedAt = -Infinity
+  #tokensRefilledAt = 0
+  #lastDecreaseAt = -Infinity
   #nextAdjustAt = -Infinity
-  #overloads = 0
-  #step = initialIncrease
+  #overloadCount = 0
+  #rateIncrease = initialIncrease
   /** How far behind each recent partner was. Limited to `maxReports` entries. */
-  readonly #reports = new Map<string, { readonly lagThresholdMs: number; readonly at: number }>()
+  readonly #lagReports = new Map<string, { readonly reportedLagMs: number; readonly at: number }>()
   /** Records when versions of the local log were sent, oldest first. Limited to `maxUpdateMarks` entries. */
   readonly #sendCheckpoints: { readonly version: number; readonly at: number }[] = []
 
@@ -67,12 +67,12 @@ export class FlowControl {
 
   /** The recent rate of local writes, rho in the paper. */
   demand(now: number): number {
-    return this.#demand.at(now)
+    return this.#writeRateAverage.at(now)
   }
 
   /** Records a local write of `bytes`. */
   recordWrite(bytes: number, now: number): void {
-    this.#demand.add(bytes, now)
+    this.#writeRateAverage.add(bytes, now)
   }
 
   /**
@@ -91,7 +91,7 @@ export class FlowControl {
   /** Called when a new incarnation renumbers the local log from version 1. */
   restart(): void {
     this.#sendCheckpoints.length = 0
-    this.#reports.clear()
+    this.#lagReports.clear()
   }
 
   /** Whether nothing has been sent recently, in which case partners' reports say nothing about the rate. */
@@ -101,8 +101,8 @@ export class FlowControl {
 
   /** Refills the token bucket, and returns the number of bytes that can be sent now. */
   allowance(now: number): number {
-    this.#tokens = Math.min(this.#burst, this.#tokens + ((now - this.#tokensAt) * this.#rate) / 1_000)
-    this.#tokensAt = now
+    this.#tokens = Math.min(this.#burstBytes, this.#tokens + ((now - this.#tokensRefilledAt) * this.#rate) / 1_000)
+    this.#tokensRefilledAt = now
     return this.#tokens
   }
 
@@ -111,18 +111,18 @@ export class FlowControl {
    * stays short.
    */
   spend(bytes: number, now: number): void {
-    this.#sent.add(bytes, now)
-    this.#idleFrom = now + averageMs * Math.log(this.#sent.at(now))
-    this.#tokens = Math.max(-this.#burst, this.#tokens - bytes)
+    this.#sendRateAverage.add(bytes, now)
+    this.#idleFrom = now + averagingPeriodMs * Math.log(this.#sendRateAverage.at(now))
+    this.#tokens = Math.max(-this.#burstBytes, this.#tokens - bytes)
   }
 
-  get #burst(): number {
+  get #burstBytes(): number {
     return Math.max(minBurstBytes, (this.#rate * burstMs) / 1_000)
   }
 
   /** Returns the largest message size that the rate limit allows, capped at `max`. */
   messageBytes(max: number): number {
-    return Math.min(max, this.#burst)
+    return Math.min(max, this.#burstBytes)
   }
 
   /**
@@ -136,7 +136,7 @@ export class FlowControl {
   /** When the allowance becomes positive again. */
   readyAt(now: number): number {
     if (this.#tokens > 0) return now
-    return this.#tokensAt + Math.max(1, Math.ceil((-this.#tokens * 1_000) / this.#rate))
+    return this.#tokensRefilledAt + Math.max(1, Math.ceil((-this.#tokens * 1_000) / this.#rate))
   }
 
   /**
@@ -145,21 +145,21 @@ export class FlowControl {
    */
   recordReceipt(partner: string, version: number, now: number): void {
     if (this.isIdle(now)) return
-    const sent = this.#sent.at(now)
-    this.#reports.delete(partner)
-    this.#reports.set(partner, { lagThresholdMs: this.ageAfter(version, now), at: now })
-    dropOldest(this.#reports, maxReports)
+    const sent = this.#sendRateAverage.at(now)
+    this.#lagReports.delete(partner)
+    this.#lagReports.set(partner, { reportedLagMs: this.ageAfter(version, now), at: now })
+    dropOldest(this.#lagReports, maxReports)
     if (now < this.#nextAdjustAt) return
     this.#nextAdjustAt = now + adjustIntervalMs
     if (!this.#isMajorityBehind(now)) {
-      this.#overloads = 0
-      this.#rate = Math.min(maxRate, this.#rate + this.#step)
-      this.#step = Math.min(maxRate, this.#step * 2)
-    } else if (sent >= minRate && ++this.#overloads >= overloadsToSlowDown) {
-      this.#overloads = 0
+      this.#overloadCount = 0
+      this.#rate = Math.min(maxRate, this.#rate + this.#rateIncrease)
+      this.#rateIncrease = Math.min(maxRate, this.#rateIncrease * 2)
+    } else if (sent >= minRate && ++this.#overloadCount >= overloadsToSlowDown) {
+      this.#overloadCount = 0
       this.#rate = Math.max(minRate, Math.min(this.#rate, sent) * decreaseFactor)
-      this.#step = initialIncrease
-      this.#slowedAt = now
+      this.#rateIncrease = initialIncrease
+      this.#lastDecreaseAt = now
     }
   }
 
@@ -185,8 +185,8 @@ export class FlowControl {
   /** Returns the age of the oldest update that any partner was recently missing, in milliseconds. */
   lagMs(now: number): number {
     let lagMs = 0
-    for (const report of this.#reports.values()) {
-      if (report.at >= now - reportTtlMs) lagMs = Math.max(lagMs, report.lagThresholdMs)
+    for (const report of this.#lagReports.values()) {
+      if (report.at >= now - reportTtlMs) lagMs = Math.max(lagMs, report.reportedLagMs)
     }
     return lagMs
   }
@@ -194,10 +194,10 @@ export class FlowControl {
   #isMajorityBehind(now: number): boolean {
     let behind = 0
     let reportCount = 0
-    for (const report of this.#reports.values()) {
+    for (const report of this.#lagReports.values()) {
       if (report.at < now - reportTtlMs) continue
       reportCount++
-      if (report.lagThresholdMs > lagThresholdMs) behind++
+      if (report.reportedLagMs > lagThresholdMs) behind++
     }
     return behind * 2 > reportCount
   }
@@ -225,7 +225,7 @@ export class FlowControl {
    */
   share(partnerDemand: number, partnerRate: number, now: number): void {
     // A partner that has not noticed the overload yet must not restore the rate.
-    if (now - this.#slowedAt < sharingCooldownMs || Math.max(this.#rate, partnerRate) >= initialRate) return
+    if (now - this.#lastDecreaseAt < sharingCooldownMs || Math.max(this.#rate, partnerRate) >= initialRate) return
     const localDemand = this.demand(now)
     const total = this.#rate + partnerRate
     const slack = total - localDemand - partnerDemand
@@ -246,13 +246,13 @@ class MovingAverage {
 
   at(now: number): number {
     if (now !== this.#at) {
-      this.#value *= Math.exp((this.#at - now) / averageMs)
+      this.#value *= Math.exp((this.#at - now) / averagingPeriodMs)
       this.#at = now
     }
     return this.#value
   }
 
   add(bytes: number, now: number): void {
-    this.#value = this.at(now) + (bytes * 1_000) / averageMs
+    this.#value = this.at(now) + (bytes * 1_000) / averagingPeriodMs
   }
 }

@@ -24,7 +24,7 @@ const minGraceMs = 15
 const maxGraceMs = 1_000
 const graceHalfLifeMs = 2_000
 /** Links are treated as slow if the grace period exceeds this. */
-const slowGraceMs = 100
+const slowLinkGraceMs = 100
 /** The minimum interval between repairs. The interval doubles each time a repair comes back empty. */
 const minRepairIntervalMs = 100
 /** An unanswered request for specific logs is retried after this delay, for up to `maxAttempts` attempts in total. */
@@ -116,7 +116,7 @@ export class GapDetector {
    */
   compareSummary(partner: Member, { summary, recent }: HeartbeatSummary, now: number): boolean {
     const { name } = partner
-    const isEqual = summary === this.#memberList.summaryValue(now)
+    const isEqual = summary === this.#memberList.getSummaryHash(now)
     if (isEqual) this.#memberList.recordMatchingSummary(partner)
     if (isEqual && recent.length === 0 && this.#flow.isIdle(now)) return false
     if (isEqual) this.#flow.recordReceipt(name, this.#memberList.self.maxVersion, now)
@@ -127,8 +127,8 @@ export class GapDetector {
       this.compareLiveness(entry, now)
       this.recordPartnerVersion(partner, entry, now)
     }
-    if (recent.some((entry) => this.isMissingLocally(entry, now))) this.#schedule(name, { due, recent })
-    else this.#schedule(name, { due, summary })
+    if (recent.some((entry) => this.isMissingLocally(entry, now))) this.#scheduleMismatch(name, { due, recent })
+    else this.#scheduleMismatch(name, { due, summary })
     return true
   }
 
@@ -141,17 +141,17 @@ export class GapDetector {
 
   /** Schedules a repair with a partner that is ahead of this peer. */
   scheduleRepair(name: string, now: number): void {
-    this.#schedule(name, { due: now + this.#graceMs(now) })
+    this.#scheduleMismatch(name, { due: now + this.#graceMs(now) })
   }
 
   /** Schedules a repair with a section's sender, or with the log's owner, to fill the gap that the section left. */
   onIncompleteSection({ member, requiresOwner, latest }: SectionOutcome, sender: string, now: number): void {
     if (requiresOwner === undefined || member === undefined) return this.scheduleRepair(sender, now)
     const recent = [{ id: member.identity.id, max: latest, gc: 0, alive: member.isLive, incoming: false }]
-    this.#schedule(member.name, { due: now + this.#graceMs(now), recent })
+    this.#scheduleMismatch(member.name, { due: now + this.#graceMs(now), recent })
   }
 
-  #schedule(name: string, mismatch: Mismatch): void {
+  #scheduleMismatch(name: string, mismatch: Mismatch): void {
     const before = this.#mismatches.get(name)
     if (before === undefined) {
       if (this.#mismatches.size >= thresholds.maxExchanges) return void crossings.maxExchanges++
@@ -191,7 +191,7 @@ export class GapDetector {
   compareLiveness(entry: DigestEntry, now: number): void {
     const member = this.#memberList.getById(entry.id)
     if (member === undefined || !member.introduced || member === this.#memberList.self) return
-    if (entry.alive !== member.isLive) this.#watchlist.verify(member, now)
+    if (entry.alive !== member.isLive) this.#watchlist.verifyLiveness(member, now)
   }
 
   /** Whether a partner has more of a log than this peer, and no transfer of it is in progress. */
@@ -208,7 +208,7 @@ export class GapDetector {
    * A gap cancels the wait, and late batches from a slow relay don't restart it. A broadcast with no new entries counts
    * only in legacy mode, where every request would cause the whole backlog to be resent.
    */
-  expectMore({ member, gap, advanced, reached, latest }: SectionOutcome, via: Send['via'], now: number): void {
+  expectMoreEntries({ member, gap, advanced, reached, latest }: SectionOutcome, via: Send['via'], now: number): void {
     if (member === undefined) return
     this.#lagReports.onBroadcast(member, now)
     const { incomingUntil, broadcastsUntil, outOfOrderVersion } = member.replication
@@ -219,7 +219,7 @@ export class GapDetector {
     if (gap) {
       if (incomingUntil > now) ReplicationState.stopExpectingEntries(member)
       if (via === 'stream') ReplicationState.markOutOfOrder(member, latest)
-    } else if (promisesMore && (via === 'stream' || this.#graceMs(now) > slowGraceMs)) {
+    } else if (promisesMore && (via === 'stream' || this.#graceMs(now) > slowLinkGraceMs)) {
       const ms = reached < latest ? nextBatchTimeoutMs : Math.max(nextBroadcastTimeoutMs, 2 * this.#graceMs(now))
       if (now + ms > incomingUntil) ReplicationState.expectEntries(member, now + ms)
     }
@@ -273,7 +273,8 @@ export class GapDetector {
 
   /** Schedules a retry of a log request, because the request and its response are datagrams and either can be lost. */
   retry({ partner, mismatch: { recent = [], attempts = 0 } }: Repair, now: number): void {
-    if (attempts + 1 < maxAttempts) this.#schedule(partner, { due: now + retryMs, recent, attempts: attempts + 1 })
+    if (attempts + 1 < maxAttempts)
+      this.#scheduleMismatch(partner, { due: now + retryMs, recent, attempts: attempts + 1 })
   }
 
   /** Called when a delta has delivered or requested entries. */

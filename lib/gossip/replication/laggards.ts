@@ -14,10 +14,10 @@ const graceRoundTrips = 3
 /** Receipts that are further apart than this don't show whether the member stayed behind in between. */
 const maxReceiptGapMs = 5_000
 /** How long a member remains a laggard after it was last behind. The period grows if it keeps falling behind. */
-const laggingMs = { min: 1_000, max: 20_000 }
+const laggardDurationMs = { min: 1_000, max: 20_000 }
 const backoffFactor = 4
 /** The minimum interval between offers. */
-const offerEveryMs = 100
+const offerIntervalMs = 100
 /** Each laggard costs an offer and splits an arc in two. Members beyond this limit continue to receive broadcasts. */
 const maxLaggards = 64
 
@@ -39,13 +39,13 @@ export class Laggards {
   readonly #legacyMode: LegacyMode
   readonly #outbox: Outbox
   readonly #flow: FlowControl
-  readonly #lagging = new Set<Member>()
+  readonly #laggards = new Set<Member>()
   readonly #lagPeriods = new WeakMap<Member, LagPeriod>()
   /** The members whose recent receipts all showed them to be behind, with the times of the first and last of those. */
-  readonly #behind = new Map<Member, { readonly since: number; at: number }>()
+  readonly #behindMembers = new Map<Member, { readonly since: number; at: number }>()
   /** The members that a broadcast has skipped since the last offer. */
-  readonly #skipped = new Set<Member>()
-  #offerDue = -Infinity
+  readonly #skippedMembers = new Set<Member>()
+  #nextOfferAt = -Infinity
 
   constructor(memberList: MemberList, legacyMode: LegacyMode, outbox: Outbox, flow: FlowControl) {
     this.#memberList = memberList
@@ -57,26 +57,26 @@ export class Laggards {
   /** Called when a member has sent a receipt for the local log. */
   recordReceipt(member: Member, now: number): void {
     if (!this.#isBehind(member, now)) {
-      if (this.#behind.size > 0) this.#behind.delete(member)
+      if (this.#behindMembers.size > 0) this.#behindMembers.delete(member)
       return
     }
-    const earlier = this.#behind.get(member)
+    const earlier = this.#behindMembers.get(member)
     // A member can catch up between two pauses without sending a receipt. If it now has nearly everything that was
     // written before its previous receipt, a new period starts.
     const missingSince = now - this.#flow.ageAfter(member.replication.ackedVersion, now)
     const behind =
       earlier !== undefined && missingSince + catchUpMs / 2 < earlier.at ? earlier : { since: now, at: now }
     behind.at = now
-    this.#behind.set(member, behind)
+    this.#behindMembers.set(member, behind)
     const before = this.#lagPeriods.get(member)
-    const isRelapse = before !== undefined && now < before.until + laggingMs.max
+    const isRelapse = before !== undefined && now < before.until + laggardDurationMs.max
     if ((!isRelapse && now < behind.since + catchUpMs) || !this.#maySkip(member, now)) return
     const since = isRelapse ? before.since : now
     this.#lagPeriods.set(member, {
       since,
-      until: now + Math.min(laggingMs.max, laggingMs.min + backoffFactor * (now - since)),
+      until: now + Math.min(laggardDurationMs.max, laggardDurationMs.min + backoffFactor * (now - since)),
     })
-    this.#lagging.add(member)
+    this.#laggards.add(member)
   }
 
   #maySkip(member: Member, now: number): boolean {
@@ -92,7 +92,7 @@ export class Laggards {
 
   /** The current laggards. Only a receipt shows that one has caught up, as a silent member may be receiving nothing. */
   current(now: number): ReadonlySet<Member> {
-    const lagging = this.#lagging
+    const lagging = this.#laggards
     if (lagging.size === 0) return lagging
     const memberList = this.#memberList
     for (const member of lagging) {
@@ -109,35 +109,36 @@ export class Laggards {
     const lagging = this.current(now)
     if (lagging.size === 0) return lagging
     for (const member of lagging) {
-      this.#skipped.add(member)
+      this.#skippedMembers.add(member)
       ReplicationState.markBypassed(member, this.#memberList.self.maxVersion)
     }
     return lagging
   }
 
   get nextWake(): number {
-    return this.#skipped.size > 0 ? this.#offerDue : Infinity
+    return this.#skippedMembers.size > 0 ? this.#nextOfferAt : Infinity
   }
 
   tick(now: number): void {
-    if (this.#behind.size > 0)
-      for (const [member, { at }] of this.#behind) if (now >= at + maxReceiptGapMs) this.#behind.delete(member)
+    if (this.#behindMembers.size > 0)
+      for (const [member, { at }] of this.#behindMembers)
+        if (now >= at + maxReceiptGapMs) this.#behindMembers.delete(member)
     if (now < this.nextWake) return
     const chunks = [writeOffer(this.#outbox.startMessage(Message.offer), 0, [this.#memberList.self], now)]
     // A datagram would overtake queued broadcasts, and trigger a pull whose response would have to wait behind them.
-    for (const { name, isLive } of this.#skipped) if (isLive) this.#outbox.stream('repair', name, chunks)
-    this.#skipped.clear()
-    this.#offerDue = now + offerEveryMs
+    for (const { name, isLive } of this.#skippedMembers) if (isLive) this.#outbox.stream('repair', name, chunks)
+    this.#skippedMembers.clear()
+    this.#nextOfferAt = now + offerIntervalMs
   }
 
   /** Whether a member's latest receipt showed that it was behind. */
   wasBehind(member: Member): boolean {
-    return this.#behind.has(member)
+    return this.#behindMembers.has(member)
   }
 
   /** Whether no member has been behind recently. */
   get isEmpty(): boolean {
-    return this.#behind.size + this.#lagging.size === 0
+    return this.#behindMembers.size + this.#laggards.size === 0
   }
 
   /** The age of the oldest update that any member in `getPersistentlyBehind` is missing. */
@@ -150,7 +151,9 @@ export class Laggards {
 
   /** The laggards, plus the members that have stayed behind but must still receive broadcasts. */
   getPersistentlyBehind(now: number): Member[] {
-    const members = [...this.#behind].filter(([, { since, at }]) => at >= since + catchUpMs).map(([member]) => member)
+    const members = [...this.#behindMembers]
+      .filter(([, { since, at }]) => at >= since + catchUpMs)
+      .map(([member]) => member)
     const behind = members.filter((member) => member.isLive && this.#isBehind(member, now))
     return [...new Set([...this.current(now), ...behind])]
   }

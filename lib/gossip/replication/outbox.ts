@@ -16,7 +16,7 @@ const checksumBytes = 4
  */
 const maxSentDatagramBytes = 1_192
 /** After this many unanswered datagrams in a row, messages use the connection. */
-const maxUnanswered = 3
+const maxUnansweredDatagrams = 3
 
 /**
  * Encodes messages and chooses their route. Small messages are sent as datagrams. Large ones use the connection, and so
@@ -51,7 +51,7 @@ export class Outbox {
 
   /** Whether this member responds to datagrams, or hasn't been sent any yet. */
   isReachableByUDP(member: Member | undefined): boolean {
-    return this.#config.udp && (member === undefined || member.connection.unansweredDatagrams < maxUnanswered)
+    return this.#config.udp && (member === undefined || member.connection.unansweredDatagrams < maxUnansweredDatagrams)
   }
 
   /** Sends a message by datagram if it fits and the member responds to datagrams, and over the connection otherwise. */
@@ -85,7 +85,7 @@ export class Outbox {
 
   /** Records a datagram that asks for a response. */
   recordDatagramRequest(member: Member): void {
-    if (ConnectionState.countDatagram(member) === maxUnanswered) this.udpFailures++
+    if (ConnectionState.countDatagram(member) === maxUnansweredDatagrams) this.udpFailures++
   }
 
   /** Records a response that arrived by datagram. */

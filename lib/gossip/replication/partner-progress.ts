@@ -17,14 +17,14 @@ export interface PartnerLead {
 /** Remembers one log per partner in which the partner is ahead, so that diagnostics can detect a stalled replica. */
 export class PartnerProgress {
   readonly #memberList: MemberList
-  readonly #byPartner = new Map<string, PartnerLead>()
+  readonly #leadsByPartner = new Map<string, PartnerLead>()
 
   constructor(memberList: MemberList) {
     this.#memberList = memberList
   }
 
   get size(): number {
-    return this.#byPartner.size
+    return this.#leadsByPartner.size
   }
 
   /** Called when a partner reports its version of a log. */
@@ -32,15 +32,16 @@ export class PartnerProgress {
     const owner = this.#memberList.getById(id)
     // Only a live owner is guaranteed to have all entries, because other peers omit those that exceed their limits.
     if (owner === undefined || max <= owner.maxVersion || !owner.isLive || owner === this.#memberList.self) return
-    const known = this.#byPartner.get(partner)
-    if (known === undefined ? this.#byPartner.size >= maxLeads : this.#isUnresolved(known)) return
-    this.#byPartner.set(partner, { partner, owner: owner.name, id, version: owner.maxVersion })
+    const known = this.#leadsByPartner.get(partner)
+    if (known === undefined ? this.#leadsByPartner.size >= maxLeads : this.#isUnresolved(known)) return
+    this.#leadsByPartner.set(partner, { partner, owner: owner.name, id, version: owner.maxVersion })
   }
 
   /** Returns the leads for which the local replica hasn't advanced, and removes the others. */
   getUnresolved(): PartnerLead[] {
-    for (const [partner, lead] of this.#byPartner) if (!this.#isUnresolved(lead)) this.#byPartner.delete(partner)
-    return [...this.#byPartner.values()]
+    for (const [partner, lead] of this.#leadsByPartner)
+      if (!this.#isUnresolved(lead)) this.#leadsByPartner.delete(partner)
+    return [...this.#leadsByPartner.values()]
   }
 
   #isUnresolved({ partner, id, version }: PartnerLead): boolean {

@@ -14,30 +14,30 @@ export class Summary {
   #value = 0
   /** Whether `#stale` has members. */
   #isStale = false
-  readonly #stale = new Set<Member>()
+  readonly #staleMembers = new Set<Member>()
   #low = 0
   #high = 0
   readonly #history: number[] = []
-  #next = 0
+  #nextHistoryIndex = 0
 
   /** Call this when a member's version or liveness changes, or when digests start or stop including it. */
   invalidate(member: Member): void {
-    this.#stale.add(member)
+    this.#staleMembers.add(member)
     this.#isStale = true
   }
 
   /** Returns the summary, from 0 to 2^48 - 1. `isIncluded` selects the members that it covers. */
   value(isIncluded: (member: Member, now: number) => boolean, now = 0): number {
     if (!this.#isStale) return this.#value
-    for (const member of this.#stale) {
+    for (const member of this.#staleMembers) {
       this.#applyHash(member, member.summaryState, -1)
       member.summaryState = isIncluded(member, now) ? member.maxVersion * 2 + (member.isLive ? 1 : 0) : 0
       this.#applyHash(member, member.summaryState, 1)
     }
-    this.#stale.clear()
+    this.#staleMembers.clear()
     this.#isStale = false
     this.#value = this.#high * 0x1_0000_0000 + this.#low
-    this.#remember()
+    this.#addToHistory()
     return this.#value
   }
 
@@ -55,12 +55,12 @@ export class Summary {
     this.#high = (this.#high + sign * high) & 0xffff
   }
 
-  #remember(): void {
+  #addToHistory(): void {
     const { maxSummaries } = thresholds
-    if (this.#value === this.#history[(this.#next + maxSummaries - 1) % maxSummaries]) return
-    if (this.#next < this.#history.length) crossings.maxSummaries++
-    this.#history[this.#next] = this.#value
-    this.#next = (this.#next + 1) % maxSummaries
+    if (this.#value === this.#history[(this.#nextHistoryIndex + maxSummaries - 1) % maxSummaries]) return
+    if (this.#nextHistoryIndex < this.#history.length) crossings.maxSummaries++
+    this.#history[this.#nextHistoryIndex] = this.#value
+    this.#nextHistoryIndex = (this.#nextHistoryIndex + 1) % maxSummaries
   }
 }
 

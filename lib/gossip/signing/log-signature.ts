@@ -77,10 +77,10 @@ export class LogSignature {
   readonly incarnation: number
   readonly #verify: Verifier | undefined
   readonly #signer: Signer | undefined
-  readonly #beat: () => number
+  readonly #getHeartbeat: () => number
   /** The encoded cluster, name and incarnation. Every signature covers them, so it can't be reused for another log. */
   readonly #logContext: Uint8Array
-  #newest: SignedHead | undefined
+  #newestSignedHead: SignedHead | undefined
   #root: Uint8Array = noBytes
 
   private constructor(
@@ -97,7 +97,7 @@ export class LogSignature {
     this.incarnation = owner.incarnation
     this.#logContext = writer.take()
     this.certificate = certificate
-    this.#beat = beat
+    this.#getHeartbeat = beat
     if (typeof key === 'function') this.#verify = key
     else this.#signer = key
   }
@@ -116,7 +116,7 @@ export class LogSignature {
 
   /** Highest version that the owner has signed. */
   get head(): number {
-    return this.#newest?.head ?? 0
+    return this.#newestSignedHead?.head ?? 0
   }
 
   /**
@@ -124,10 +124,11 @@ export class LogSignature {
    * it.
    */
   accept(signedHead: SignedHead, root: Uint8Array): boolean {
-    if (this.#newest !== undefined && areEqual(signedHead.bytes, this.#newest.bytes)) return areEqual(root, this.#root)
+    if (this.#newestSignedHead !== undefined && areEqual(signedHead.bytes, this.#newestSignedHead.bytes))
+      return areEqual(root, this.#root)
     if (this.#verify?.(this.#buildStatement(signedHead.bytes, root), signedHead.signature) !== true) return false
     if (signedHead.head > this.head) {
-      this.#newest = signedHead
+      this.#newestSignedHead = signedHead
       this.#root = root.slice()
     }
     return true
@@ -135,7 +136,7 @@ export class LogSignature {
 
   /** Writes a section's signature header, including the certificate if `isFirst` is set. */
   write(writer: Writer, isFirst: boolean): EntryProofs {
-    const signedHead = this.#newest as SignedHead
+    const signedHead = this.#newestSignedHead as SignedHead
     if (isFirst) writer.bytes(this.certificate)
     writer.bytes(signedHead.bytes)
     writer.raw(this.#root)
@@ -147,16 +148,16 @@ export class LogSignature {
     const signedFields = new Writer(signedFieldsBytes)
     signedFields.u48((entries.at(-1) as Entry).version)
     signedFields.u48(sequence)
-    signedFields.u48(this.#beat())
+    signedFields.u48(this.#getHeartbeat())
     signedFields.u8(entries.length - 1)
     const salt = this.provider.salt()
     signedFields.raw(salt)
     const head = signedFields.take()
-    const leaves = entries.map((entry) => (entry.isSuperseded ? replacedLeaf : this.#leafOf(entry, salt)))
+    const leaves = entries.map((entry) => (entry.isSuperseded ? replacedLeaf : this.#hashStoredEntry(entry, salt)))
     const tree = new MerkleTree(leaves, this.provider)
     const signature = (this.#signer as Signer).sign(this.#buildStatement(head, tree.root))
     const signedHead = new SignedHead(concat([head, signature]))
-    this.#newest = signedHead
+    this.#newestSignedHead = signedHead
     this.#root = tree.root
     for (const [index, entry] of entries.entries()) {
       if (entry.isSuperseded) continue
@@ -169,7 +170,7 @@ export class LogSignature {
     }
   }
 
-  #leafOf(entry: Entry, salt: Uint8Array): Uint8Array {
+  #hashStoredEntry(entry: Entry, salt: Uint8Array): Uint8Array {
     const { kind, lifetimeMs, valueEnd } = parseTrailer(entry)
     const value = entry.chunk?.bytes.subarray(entry.offset, valueEnd) as Uint8Array
     const { version, sequence, key } = entry
@@ -242,16 +243,16 @@ export class EntryProofs {
       this.#setSignedHead(bytes.slice(signedHeadAt, end))
       writer.bytes(this.#signedHead.bytes)
     }
-    this.#paths.write(writer, this.#index(entry.version), bytes, siblingsAt)
+    this.#paths.write(writer, this.#getIndexInBatch(entry.version), bytes, siblingsAt)
   }
 
   /** Verifies the proof of an entry. Returns the value with its proof, to be stored. Throws {@link Malformed}. */
   read(reader: Reader, fields: SignedFields, source: Uint8Array, start: number, end: number): BorrowedBytes {
-    const isFirst = this.#readSignedHead(reader) || this.#paths.isFresh
+    const isFirst = this.#readSignedHead(reader) || this.#paths.isAtFirstLeaf
     const signature = this.#signature as LogSignature
     const signedHead = this.#signedHead
     const leaf = signature.leaf(fields, signedHead.salt)
-    const isOfTree = this.#paths.read(reader, this.#index(fields.version), leaf, signature.provider)
+    const isOfTree = this.#paths.read(reader, this.#getIndexInBatch(fields.version), leaf, signature.provider)
     if (!isOfTree || (isFirst && !signature.accept(signedHead, this.#paths.root))) {
       throw new Malformed('not signed by the owner of the log', 'security')
     }
@@ -262,7 +263,7 @@ export class EntryProofs {
   /** Skips the proof of an entry. */
   skip(reader: Reader, version: number): void {
     this.#readSignedHead(reader)
-    this.#paths.skip(reader, this.#index(version))
+    this.#paths.skip(reader, this.#getIndexInBatch(version))
   }
 
   #readSignedHead(reader: Reader): boolean {
@@ -277,7 +278,7 @@ export class EntryProofs {
     this.#paths = new AuditPaths(this.#signedHead.count)
   }
 
-  #index(version: number): number {
+  #getIndexInBatch(version: number): number {
     const { head, count } = this.#signedHead
     if (version > head || version <= head - count) throw new Malformed('version outside its batch')
     return version - (head - count) - 1
@@ -329,7 +330,7 @@ export function encodeProof(entry: Entry): Uint8Array {
  */
 export class ProofChecker {
   readonly #signature: LogSignature | undefined
-  #accepted: { readonly signedHead: Uint8Array; readonly root: Uint8Array } | undefined
+  #lastVerifiedBatch: { readonly signedHead: Uint8Array; readonly root: Uint8Array } | undefined
 
   constructor(provider: SignatureProvider, owner: Omit<LogOwner, 'incarnation'>, credential: Uint8Array) {
     this.#signature = tryParse(() => {
@@ -343,10 +344,10 @@ export class ProofChecker {
   verify(proof: Uint8Array, key: string, value: Uint8Array): boolean {
     const signature = this.#signature
     if (signature === undefined) return false
-    return tryParse(() => this.#check(signature, new Reader(proof), key, value)) === true
+    return tryParse(() => this.#verifyProof(signature, new Reader(proof), key, value)) === true
   }
 
-  #check(signature: LogSignature, reader: Reader, key: string, value: Uint8Array): boolean {
+  #verifyProof(signature: LogSignature, reader: Reader, key: string, value: Uint8Array): boolean {
     const signed = { kind: reader.u8(), version: reader.counter(), lifetimeMs: reader.counter() }
     const fields = { ...signed, sequence: 0, key, value }
     const signedHead = new SignedHead(reader.bytes(maxSignedHeadBytes).slice())
@@ -354,10 +355,10 @@ export class ProofChecker {
     if (index < 0 || index >= signedHead.count) return false
     const paths = new AuditPaths(signedHead.count)
     paths.read(reader, index, signature.leaf(fields, signedHead.salt), signature.provider)
-    const before = this.#accepted
+    const before = this.#lastVerifiedBatch
     if (before !== undefined && areEqual(before.signedHead, signedHead.bytes)) return areEqual(before.root, paths.root)
     if (!signature.accept(signedHead, paths.root)) return false
-    this.#accepted = { signedHead: signedHead.bytes, root: paths.root.slice() }
+    this.#lastVerifiedBatch = { signedHead: signedHead.bytes, root: paths.root.slice() }
     return true
   }
 }

@@ -18,7 +18,7 @@ export function treeDepth(count: number): number {
 /**
  * Counts the levels below `depth` at which this leaf's path has a sibling. The last node of a level may not have one.
  */
-export function siblingsBelow(depth: number, index: number, count: number): number {
+export function countSiblingsBelow(depth: number, index: number, count: number): number {
   let siblings = 0
   for (let level = 0; level < depth; level++) siblings += Number(hasSibling(level, index, count))
   return siblings
@@ -68,7 +68,7 @@ export class MerkleTree {
 export class AuditPaths {
   readonly count: number
   /** The index of the previous leaf, or -1 if there is none. */
-  #last = -1
+  #previousLeafIndex = -1
   /** Nodes on the path of the previous leaf, and their siblings, by level. */
   readonly #nodes: Uint8Array[] = []
   readonly #siblings: (Uint8Array | undefined)[] = []
@@ -78,13 +78,17 @@ export class AuditPaths {
   }
 
   /** Whether no leaf has been handled yet. */
-  get isFresh(): boolean {
-    return this.#last < 0
+  get isAtFirstLeaf(): boolean {
+    return this.#previousLeafIndex < 0
   }
 
   /** Number of hashes sent for a leaf. */
-  hashesSent(index: number): number {
-    return siblingsBelow(this.isFresh ? treeDepth(this.count) : this.#getJoinLevel(index) - 1, index, this.count)
+  countHashesForLeaf(index: number): number {
+    return countSiblingsBelow(
+      this.isAtFirstLeaf ? treeDepth(this.count) : this.#getJoinLevel(index) - 1,
+      index,
+      this.count,
+    )
   }
 
   /**
@@ -92,14 +96,14 @@ export class AuditPaths {
    * `start`.
    */
   write(writer: Writer, index: number, source: Uint8Array, start: number): void {
-    writer.raw(source, start, start + this.hashesSent(index) * hashBytes)
-    this.#last = index
+    writer.raw(source, start, start + this.countHashesForLeaf(index) * hashBytes)
+    this.#previousLeafIndex = index
   }
 
   /** Skips the hashes sent for a leaf. */
   skip(reader: Reader, index: number): void {
-    reader.skip(this.hashesSent(index) * hashBytes)
-    this.#last = index
+    reader.skip(this.countHashesForLeaf(index) * hashBytes)
+    this.#previousLeafIndex = index
   }
 
   /**
@@ -107,7 +111,7 @@ export class AuditPaths {
    * later leaves, false means that the leaf is not in the same tree.
    */
   read(reader: Reader, index: number, leaf: Uint8Array, hasher: Hasher): boolean {
-    const isFirst = this.isFresh
+    const isFirst = this.isAtFirstLeaf
     const joinLevel = isFirst ? treeDepth(this.count) : this.#getJoinLevel(index)
     const neighbor = isFirst ? undefined : this.#nodes[joinLevel - 1]
     let node = leaf
@@ -123,7 +127,7 @@ export class AuditPaths {
       if (sibling !== undefined)
         node = (index >> level) & 1 ? hashPair(sibling, node, hasher) : hashPair(node, sibling, hasher)
     }
-    this.#last = index
+    this.#previousLeafIndex = index
     if (!isFirst) return areEqual(node, this.#nodes[joinLevel] as Uint8Array)
     this.#nodes[joinLevel] = node
     return true
@@ -142,17 +146,17 @@ export class AuditPaths {
 
   /** Level at which the path of a leaf joins the path of the previous one. */
   #getJoinLevel(index: number): number {
-    return treeDepth((this.#last ^ index) + 1)
+    return treeDepth((this.#previousLeafIndex ^ index) + 1)
   }
 }
 
-const pair = new Uint8Array(1 + 2 * hashBytes)
+const pairBuffer = new Uint8Array(1 + 2 * hashBytes)
 
 function hashPair(left: Uint8Array, right: Uint8Array, hasher: Hasher): Uint8Array {
-  pair[0] = nodePrefix
-  pair.set(left, 1)
-  pair.set(right, 1 + hashBytes)
-  return hasher.hash(pair, noBytes)
+  pairBuffer[0] = nodePrefix
+  pairBuffer.set(left, 1)
+  pairBuffer.set(right, 1 + hashBytes)
+  return hasher.hash(pairBuffer, noBytes)
 }
 
 export function areEqual(a: Uint8Array, b: Uint8Array): boolean {

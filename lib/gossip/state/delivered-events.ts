@@ -17,12 +17,12 @@ const maxFormerIncarnations = 16
  */
 export class DeliveredEvents {
   /** By log ID: the sequence number of the latest event, and when the last of the log's events expires. */
-  readonly #unexpired = new Map<number, { readonly sequence: number; readonly until: number }>()
+  readonly #unexpiredByLogId = new Map<number, { readonly sequence: number; readonly until: number }>()
   /**
    * The sequence numbers of logs whose events have expired locally, but may not have on other peers. Bounded by
    * `maxForgottenMembers`.
    */
-  readonly #expired = new Map<number, number>()
+  readonly #expiredByLogId = new Map<number, number>()
   readonly #maxUnexpired: number
 
   constructor(maxUnexpired: number) {
@@ -32,34 +32,40 @@ export class DeliveredEvents {
   /** Called when a log is dropped. `until` is when its last event expires. */
   remember(id: number, sequence: number, until: number, now: number): void {
     if (sequence === 0) return
-    const before = this.#unexpired.get(id)
-    this.#unexpired.set(id, {
-      sequence: Math.max(sequence, this.#sequenceOf(id)),
+    const before = this.#unexpiredByLogId.get(id)
+    this.#unexpiredByLogId.set(id, {
+      sequence: Math.max(sequence, this.#getDeliveredSequence(id)),
       until: Math.max(until, before?.until ?? until),
     })
-    this.#expired.delete(id)
+    this.#expiredByLogId.delete(id)
     // Sweeping on every call would take quadratic time when many logs are dropped together.
-    if (this.#unexpired.size % thresholds.maxForgottenMembers === 0 || this.#unexpired.size > this.#maxUnexpired)
+    if (
+      this.#unexpiredByLogId.size % thresholds.maxForgottenMembers === 0 ||
+      this.#unexpiredByLogId.size > this.#maxUnexpired
+    )
       this.#sweep(now)
   }
 
   #sweep(now: number): void {
-    for (const [id, { sequence, until }] of this.#unexpired) {
-      if (until > now && this.#unexpired.size <= this.#maxUnexpired) continue
-      this.#unexpired.delete(id)
-      this.#expired.set(id, sequence)
-      if (dropOldest(this.#expired, thresholds.maxForgottenMembers)) crossings.maxForgottenMembers++
+    for (const [id, { sequence, until }] of this.#unexpiredByLogId) {
+      if (until > now && this.#unexpiredByLogId.size <= this.#maxUnexpired) continue
+      this.#unexpiredByLogId.delete(id)
+      this.#expiredByLogId.set(id, sequence)
+      if (dropOldest(this.#expiredByLogId, thresholds.maxForgottenMembers)) crossings.maxForgottenMembers++
     }
   }
 
   /** Returns the highest sequence number delivered from any of these incarnations, or 0 if there is none. */
   latestSequence(name: string, incarnations: readonly number[]): number {
-    if (this.#unexpired.size === 0 && this.#expired.size === 0) return 0
-    return Math.max(0, ...incarnations.map((incarnation) => this.#sequenceOf(getIdentity(name, incarnation).id)))
+    if (this.#unexpiredByLogId.size === 0 && this.#expiredByLogId.size === 0) return 0
+    return Math.max(
+      0,
+      ...incarnations.map((incarnation) => this.#getDeliveredSequence(getIdentity(name, incarnation).id)),
+    )
   }
 
-  #sequenceOf(id: number): number {
-    return this.#unexpired.get(id)?.sequence ?? this.#expired.get(id) ?? 0
+  #getDeliveredSequence(id: number): number {
+    return this.#unexpiredByLogId.get(id)?.sequence ?? this.#expiredByLogId.get(id) ?? 0
   }
 }
 

@@ -12,7 +12,7 @@ import { createChunk } from './value-heap.js'
  * `columns` is the number of cells per event in each.
  */
 const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
-const columns = 3
+const cellsPerEvent = 3
 /** The kind value that marks a dropped event. */
 const droppedKind = 0xff
 
@@ -67,16 +67,16 @@ export class EventLog {
 
   /** Appends an event. Copies its value, and points the entry to the copy. */
   append(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
-    this.#copy(entry, value, start, end)
+    this.#appendCopy(entry, value, start, end)
     checkAfterChange(this)
   }
 
-  #copy(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
+  #appendCopy(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
     const block = this.#getWritableBlock(end - start)
     const offset = block.chunk.used
     copyBytes(value, start, end, block.chunk.bytes, offset)
     block.chunk.used += end - start
-    this.#add(block, entry, offset, end - start)
+    this.#addToBlock(block, entry, offset, end - start)
   }
 
   /**
@@ -90,7 +90,7 @@ export class EventLog {
       crossings.minSharedBytes++
       block = this.#startBlock(message, 'message')
     }
-    this.#add(block, entry, start, end - start)
+    this.#addToBlock(block, entry, start, end - start)
     checkAfterChange(this)
   }
 
@@ -108,7 +108,7 @@ export class EventLog {
       const { key, offset, length } = entry
       this.bytes -= entryOverheadBytes + key.length + length
       this.#valueBytes -= length
-      this.#copy(entry, block.chunk.bytes, offset, offset + length)
+      this.#appendCopy(entry, block.chunk.bytes, offset, offset + length)
     }
     checkAfterChange(this)
   }
@@ -121,8 +121,8 @@ export class EventLog {
     while (this.bytes > maxBytes) {
       const block = this.#blocks[0] as EventBlock
       if (block.count === 1 && this.#blocks.length === 1) return
-      if (block.numbers.at(block.head * columns + column.version) > version) return
-      this.#drop(block, block.head)
+      if (block.numbers.at(block.head * cellsPerEvent + column.version) > version) return
+      this.#dropEvent(block, block.head)
       if (block.count === 0) this.#blocks.shift()
     }
   }
@@ -133,7 +133,7 @@ export class EventLog {
     for (let i = this.#blocks.length - 1; i >= 0; i--) {
       const block = this.#blocks[i] as EventBlock
       if (block.dueAt <= now) {
-        this.#expireIn(block, now)
+        this.#dropExpiredInBlock(block, now)
         if (block.count === 0) this.#blocks.splice(i, 1)
         else if (i < this.#blocks.length - 1) this.#compactIfSparse(i)
       }
@@ -145,8 +145,8 @@ export class EventLog {
 
   /** Replaces the value of an event, unless it was dropped. */
   replaceValue(version: number, value: BorrowedBytes): void {
-    const { block, index } = this.#find(version - 1)
-    const at = index * columns
+    const { block, index } = this.#findFirstAfter(version - 1)
+    const at = index * cellsPerEvent
     if (block === undefined || block.numbers.at(at + column.version) !== version) return
     if (block.locations.at(at + column.kind) === droppedKind) return
     const growth = value.length - block.locations.at(at + column.length)
@@ -163,7 +163,7 @@ export class EventLog {
 
   /** Returns a function that yields the next event after `version` on each call, and undefined at the end. */
   after(version: number): () => Entry | undefined {
-    let { block, index, at } = this.#find(version)
+    let { block, index, at } = this.#findFirstAfter(version)
     return () => {
       while (block !== undefined) {
         while (index < block.keys.length) {
@@ -178,11 +178,11 @@ export class EventLog {
   }
 
   /** Returns all entries whose kind is between `minKind` and `maxKind`, inclusive. */
-  ofKinds(minKind: Kind, maxKind: Kind): Entry[] {
+  getEntriesByKind(minKind: Kind, maxKind: Kind): Entry[] {
     const found: Entry[] = []
     for (const block of this.#blocks) {
       for (let i = block.head; i < block.keys.length; i++) {
-        const kind = block.locations.at(i * columns + column.kind)
+        const kind = block.locations.at(i * cellsPerEvent + column.kind)
         if (kind >= minKind && kind <= maxKind) found.push(entryAt(block, i) as Entry)
       }
     }
@@ -196,7 +196,7 @@ export class EventLog {
     for (const { keys, numbers, locations, chunk, head, count, dueAt } of this.#blocks) {
       let found = 0
       let live = 0
-      for (let i = 0, at = 0; i < keys.length; i++, at += columns) {
+      for (let i = 0, at = 0; i < keys.length; i++, at += cellsPerEvent) {
         assert(numbers.at(at + column.version) > previous, 'the versions of events rise')
         previous = numbers.at(at + column.version)
         if (locations.at(at + column.kind) === droppedKind) continue
@@ -215,7 +215,7 @@ export class EventLog {
     return total.events
   }
 
-  #add(block: EventBlock, entry: Entry, offset: number, length: number): void {
+  #addToBlock(block: EventBlock, entry: Entry, offset: number, length: number): void {
     append(block, entry, offset, length)
     this.#valueBytes += length
     this.bytes += entryOverheadBytes + entry.key.length + length
@@ -249,8 +249,8 @@ export class EventLog {
 
   #newBlock(bytes: Uint8Array, memory: 'message' | 'own', capacity: number): EventBlock {
     const chunk = createChunk(bytes, this.#signed)
-    const numbers = new FloatColumn(capacity * columns)
-    const locations = new Column(capacity * columns)
+    const numbers = new FloatColumn(capacity * cellsPerEvent)
+    const locations = new Column(capacity * cellsPerEvent)
     return {
       keys: [],
       numbers,
@@ -263,27 +263,28 @@ export class EventLog {
     }
   }
 
-  #expireIn(block: EventBlock, now: number): void {
+  #dropExpiredInBlock(block: EventBlock, now: number): void {
     const { numbers, locations, keys } = block
     let dueAt = Infinity
     for (let i = block.head; i < keys.length; i++) {
-      if (locations.at(i * columns + column.kind) === droppedKind) continue
-      const deadline = numbers.at(i * columns + column.deadline)
-      if (deadline <= now) this.#drop(block, i)
+      if (locations.at(i * cellsPerEvent + column.kind) === droppedKind) continue
+      const deadline = numbers.at(i * cellsPerEvent + column.deadline)
+      if (deadline <= now) this.#dropEvent(block, i)
       else if (deadline < dueAt) dueAt = deadline
     }
     block.dueAt = dueAt
   }
 
-  #drop(block: EventBlock, index: number): void {
+  #dropEvent(block: EventBlock, index: number): void {
     const { locations, keys, chunk } = block
-    const length = locations.at(index * columns + column.length)
-    locations.set(index * columns + column.kind, droppedKind)
+    const length = locations.at(index * cellsPerEvent + column.length)
+    locations.set(index * cellsPerEvent + column.kind, droppedKind)
     this.bytes -= entryOverheadBytes + (keys[index] as string).length + length
     this.#valueBytes -= length
     chunk.live -= length
     block.count--
-    while (block.head < keys.length && locations.at(block.head * columns + column.kind) === droppedKind) block.head++
+    while (block.head < keys.length && locations.at(block.head * cellsPerEvent + column.kind) === droppedKind)
+      block.head++
   }
 
   /** Copies a block's live events to a buffer of the exact size, if they make up only a small part of the block. */
@@ -306,7 +307,7 @@ export class EventLog {
   /**
    * Locates the first event after `version`, which may have been dropped. If there is none, returns the end of the log.
    */
-  #find(version: number): { block: EventBlock | undefined; index: number; at: number } {
+  #findFirstAfter(version: number): { block: EventBlock | undefined; index: number; at: number } {
     let at = this.#blocks.length - 1
     // Most callers ask for the newest events.
     while (at > 0 && (this.#blocks[at] as EventBlock).numbers.at(column.version) > version) at--
@@ -316,7 +317,7 @@ export class EventLog {
     let high = block.keys.length
     while (low < high) {
       const middle = (low + high) >> 1
-      if (block.numbers.at(middle * columns + column.version) <= version) low = middle + 1
+      if (block.numbers.at(middle * cellsPerEvent + column.version) <= version) low = middle + 1
       else high = middle
     }
     const next = low === block.keys.length ? this.#blocks[at + 1] : undefined
@@ -332,7 +333,7 @@ function isSparse({ chunk, count }: EventBlock): boolean {
 
 /** Appends an event whose value is already in the block's buffer. */
 function append(block: EventBlock, entry: Entry, offset: number, length: number): void {
-  const at = block.keys.push(entry.key) * columns - columns
+  const at = block.keys.push(entry.key) * cellsPerEvent - cellsPerEvent
   const { numbers, locations } = block
   numbers.set(at + column.version, entry.version)
   locations.set(at + column.kind, entry.kind)
@@ -358,7 +359,7 @@ function reserve(block: EventBlock, length: number): void {
 /** Creates an `Entry` for the event at an index, or returns undefined if that event was dropped. */
 function entryAt(block: EventBlock, index: number): Entry | undefined {
   const { numbers, locations, keys, chunk } = block
-  const at = index * columns
+  const at = index * cellsPerEvent
   const kind = locations.at(at + column.kind)
   if (kind === droppedKind) return undefined
   const version = numbers.at(at + column.version)

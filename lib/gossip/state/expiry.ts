@@ -1,7 +1,7 @@
 import { checkAfterChange } from '../../common/pure/checks.js'
 import { chargedSteps, Slices } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
-import { type Bucketed, TimeBuckets } from '../../common/pure/time-buckets.js'
+import { type TimeBucketItem, TimeBuckets } from '../../common/pure/time-buckets.js'
 
 /**
  * The resolution of the timers. Entries expire up to this much late, or later if many are due. Reads check the exact
@@ -21,9 +21,9 @@ export interface TimerOwner {
   expire(timer: Timer, now: number): void
 }
 
-class LinkedTimer implements Timer, Bucketed {
-  previousTimed: Bucketed | undefined
-  nextTimed: Bucketed | undefined
+class LinkedTimer implements Timer, TimeBucketItem {
+  previousTimed: TimeBucketItem | undefined
+  nextTimed: TimeBucketItem | undefined
   readonly owner: TimerOwner
   readonly deadline: number
   row: number
@@ -60,7 +60,7 @@ export class Expiry {
 
   /** When the next bucket is due, or Infinity. */
   get nextDue(): number {
-    return this.#timers.firstEnd
+    return this.#timers.firstBucketEnd
   }
 
   /** Fires the timers that are due, up to one slice's worth. {@link Expiry.nextDue} shows whether any remain. */

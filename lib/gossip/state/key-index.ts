@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
-import { chargeKey, endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
+import { chargeKey, shouldYieldAfterRow, type Slices, type Steps } from '../../common/pure/slices.js'
 import { Column, offsetInPage } from './columns.js'
 import { maxWireKeyBytes } from '../config.js'
 import type { Entry } from './entry.js'
@@ -16,7 +16,7 @@ const rowOverheadBytes = 32
 const deletedHash = 0
 
 /** Initializing this many adjacent slots costs less than rehashing one row. */
-const slotsPerRow = 16
+const initSlotsPerRehashRow = 16
 
 /**
  * Once this fraction of the memory belongs to deleted rows, compaction can't wait for the next slice, because the
@@ -71,11 +71,11 @@ export class KeyIndex implements NumberedRows {
   /** The compaction that is running or waiting for a slice. */
   #compaction: Steps | undefined
   // Caches the latest lookup, because most callers read a key and then change it.
-  #key: string | undefined = undefined
-  #keyRow = -1
-  #keyStart = 0
-  #keyEnd = 0
-  #keyHash = 0
+  #cachedKey: string | undefined = undefined
+  #cachedRow = -1
+  #cachedKeyStart = 0
+  #cachedKeyEnd = 0
+  #cachedKeyHash = 0
 
   /** @param seed the hash seed, which keeps senders from choosing colliding keys. It doesn't affect any result. */
   constructor(seed: number, owner: RowOwner, slices: Slices) {
@@ -86,19 +86,19 @@ export class KeyIndex implements NumberedRows {
 
   /** The row of a key, or -1. */
   find(key: string): number {
-    return this.#key !== undefined && key === this.#key ? this.#keyRow : this.#lookUp(key)
+    return this.#cachedKey !== undefined && key === this.#cachedKey ? this.#cachedRow : this.#lookUp(key)
   }
 
   #lookUp(key: string): number {
     // Longer keys are never stored, so looking one up must not grow the key buffer.
     if (key.length > maxWireKeyBytes) return -1
     this.#encode(key)
-    return (this.#keyRow = this.#probeLatest())
+    return (this.#cachedRow = this.#probeCachedKey())
   }
 
   /** The row of the latest lookup's key, or -1. */
-  #probeLatest(): number {
-    return this.#probe(this.#keyStart, this.#keyEnd, this.#keyHash)
+  #probeCachedKey(): number {
+    return this.#probe(this.#cachedKeyStart, this.#cachedKeyEnd, this.#cachedKeyHash)
   }
 
   /** Returns the row of the key that is encoded at this range of `#bytes`, or -1. */
@@ -133,10 +133,10 @@ export class KeyIndex implements NumberedRows {
         hash = mixByte(hash, bytes[end] as number)
     }
     chargeKey(end - offset)
-    this.#key = key
-    this.#keyStart = start
-    this.#keyEnd = start + end - offset
-    this.#keyHash = finalizeHash(hash)
+    this.#cachedKey = key
+    this.#cachedKeyStart = start
+    this.#cachedKeyEnd = start + end - offset
+    this.#cachedKeyHash = finalizeHash(hash)
   }
 
   #hasKey(row: number, start: number, end: number): boolean {
@@ -159,13 +159,13 @@ export class KeyIndex implements NumberedRows {
     if (found >= 0) return found
     if (key.length > maxWireKeyBytes)
       throw new RangeError(`key must have at most ${maxWireKeyBytes} bytes, got ${key.length}`)
-    return (this.#keyRow = this.#append())
+    return (this.#cachedRow = this.#appendCachedKey())
   }
 
   /** Finds or adds a key that has already been encoded with `writeText`, and returns its row. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
     const row = this.#findBytes(source, start, end)
-    return row < 0 ? this.#append() : row
+    return row < 0 ? this.#appendCachedKey() : row
   }
 
   #findBytes(source: BorrowedBytes, start: number, end: number): number {
@@ -178,21 +178,21 @@ export class KeyIndex implements NumberedRows {
       bytes[at++] = byte
       hash = mixByte(hash, byte)
     }
-    this.#key = undefined
-    this.#keyStart = keyStart
-    this.#keyEnd = keyStart + end - start
-    this.#keyHash = finalizeHash(hash)
-    return this.#probeLatest()
+    this.#cachedKey = undefined
+    this.#cachedKeyStart = keyStart
+    this.#cachedKeyEnd = keyStart + end - start
+    this.#cachedKeyHash = finalizeHash(hash)
+    return this.#probeCachedKey()
   }
 
   /** Adds the latest lookup's key as a new row. */
-  #append(): number {
+  #appendCachedKey(): number {
     const row = this.#rowCount++
-    this.#cells.set(2 * row + 1, this.#keyHash)
-    this.#cells.set(2 * row + 2, this.#keyEnd)
-    assert(this.#fitsInPage(this.#keyStart, this.#keyEnd), 'a key lies within the memory of its index')
+    this.#cells.set(2 * row + 1, this.#cachedKeyHash)
+    this.#cells.set(2 * row + 2, this.#cachedKeyEnd)
+    assert(this.#fitsInPage(this.#cachedKeyStart, this.#cachedKeyEnd), 'a key lies within the memory of its index')
     this.size++
-    this.#insertSlot(row, this.#keyHash)
+    this.#insertSlot(row, this.#cachedKeyHash)
     if (this.#rehash === undefined && 2 * this.#rowCount > this.#slots.length) this.#startRehash()
     if (this.#rehash !== undefined) this.#continueRehash()
     return row
@@ -206,7 +206,7 @@ export class KeyIndex implements NumberedRows {
     assert(this.has(row), 'a row is deleted once')
     const cells = this.#cells
     cells.set(2 * row + 1, deletedHash)
-    this.#key = undefined
+    this.#cachedKey = undefined
     this.size--
     this.#deletedBytes += rowOverheadBytes + cells.at(2 * row + 2) - cells.at(2 * row)
     if (this.#compaction === undefined && this.#exceedsWasteRatio(1 / 2))
@@ -216,11 +216,11 @@ export class KeyIndex implements NumberedRows {
   }
 
   #exceedsWasteRatio(ratio: number): boolean {
-    return this.#deletedBytes > Math.max(thresholds.minDeletedBytes, ratio * this.#bytesBelow(this.#rowCount))
+    return this.#deletedBytes > Math.max(thresholds.minDeletedBytes, ratio * this.#getBytesBeforeRow(this.#rowCount))
   }
 
   /** Returns the memory used by all rows before `row`, including their keys. */
-  #bytesBelow(row: number): number {
+  #getBytesBeforeRow(row: number): number {
     return rowOverheadBytes * row + this.#cells.at(2 * row)
   }
 
@@ -291,7 +291,7 @@ export class KeyIndex implements NumberedRows {
   redirectIterators(next: RowMapping): void {
     assert(!this.isCompacting, 'an index ends between its compactions')
     const remap = this.#remap
-    for (; remap.reached < this.#rowCount; remap.reached++) if (this.has(remap.reached)) remap.keep()
+    for (; remap.reached < this.#rowCount; remap.reached++) if (this.has(remap.reached)) remap.keepCurrentRow()
     remap.next = next
   }
 
@@ -322,9 +322,9 @@ export class KeyIndex implements NumberedRows {
         }
         const row = remap.reached
         const isKept = this.has(row)
-        if (isKept) this.#move(row, remap.keep())
+        if (isKept) this.#moveKey(row, remap.keepCurrentRow())
         remap.reached++
-        if (isKept || endsStep(row)) yield
+        if (isKept || shouldYieldAfterRow(row)) yield
       }
       this.#truncate(remap.count)
       this.#remap = remap.next = new RowRemap()
@@ -333,7 +333,7 @@ export class KeyIndex implements NumberedRows {
     this.#compaction = undefined
   }
 
-  #move(from: number, to: number): void {
+  #moveKey(from: number, to: number): void {
     if (from === to) return
     const cells = this.#cells
     const hash = cells.at(2 * from + 1)
@@ -350,17 +350,17 @@ export class KeyIndex implements NumberedRows {
     let slot = hash & mask
     while (((slots[slot] as number) & mask) !== from + 1) slot = (slot + 1) & mask
     slots[slot] = (hash & ~mask) | (to + 1)
-    this.#key = undefined
+    this.#cachedKey = undefined
     this.#owner.moveRow(from, to)
   }
 
   /** Frees the rows at index `count` and above, which have all been deleted or moved. */
   #truncate(count: number): void {
-    this.#deletedBytes -= this.#bytesBelow(this.#rowCount) - this.#bytesBelow(count)
+    this.#deletedBytes -= this.#getBytesBeforeRow(this.#rowCount) - this.#getBytesBeforeRow(count)
     this.#rowCount = count
     this.#bytes.truncate(this.#cells.at(2 * count))
     this.#cells.truncate(2 * count + 1)
-    this.#key = undefined
+    this.#cachedKey = undefined
     this.#startRehash()
     this.#owner.truncateRows(count)
   }
@@ -379,7 +379,7 @@ export class KeyIndex implements NumberedRows {
     // The OS maps each memory page on first use. Touch them gradually, because even a few scattered inserts would fault
     // in every page in one step.
     if (rehash.prepared < slots.length) {
-      slots.fill(0, rehash.prepared, (rehash.prepared += slotsPerRow * thresholds.maintenanceRows))
+      slots.fill(0, rehash.prepared, (rehash.prepared += initSlotsPerRehashRow * thresholds.maintenanceRows))
       if (rehash.prepared < slots.length) return true
     }
     const mask = slots.length - 1

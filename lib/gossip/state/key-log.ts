@@ -7,8 +7,8 @@ import { noBytes, textLength, type Reader, type Writer } from '../wire/bytes.js'
 import {
   getOmissionCause,
   endOfRecords,
-  isOpeningKey,
-  omissionFor,
+  isInitialEntryKey,
+  getOmissionForReceiver,
   readProof,
   readRecord,
   writeOmission,
@@ -20,7 +20,7 @@ import { EventLog } from './event-log.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyedEntries, sizeOfValue, type KeyedLimits, type KeyedOwner } from './keyed-entries.js'
 import { createOmission, Omissions } from './omissions.js'
-import type { EntryLimits, Omission, OmissionCause, Receiver } from './omissions.js'
+import type { EntryLimits, Omission, OmissionCause, OmissionAwareReceiver } from './omissions.js'
 import { Resync, type LogPosition } from './resync.js'
 
 /**
@@ -81,7 +81,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   /** The sequence number of the first event that reached no handler because this peer was shutting down. */
   firstUndeliveredSequence = Infinity
   /** The latest expiry time of any event received. */
-  eventsUntil = -Infinity
+  latestEventDeadline = -Infinity
   /** The highest version that any sender has reported. The replica is complete when it reaches this version. */
   highestReported = 0
   /** The latest version at which this replica was known to have all of its owner's keys. */
@@ -111,11 +111,11 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   /** Whether this replica has ever been complete. */
   #hasBeenComplete = false
   /** Only events after this sequence number are reported as missed, because earlier ones may predate this peer. */
-  #expectedAfter = Infinity
+  #expectEventsAfterSequence = Infinity
   /** Undefined before the first resync. */
   #resync: Resync | undefined
   /** Removes the entries that the latest resync has not confirmed. */
-  #removal: Steps | undefined
+  #resyncCleanupTask: Steps | undefined
   /** Undefined until an entry is omitted. */
   #omissions: Omissions | undefined
   /** Table records up to this version have been dropped. */
@@ -153,7 +153,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   /** The owner's current suspect, dead and alive messages, oldest first. */
   membershipEntries(now: number): Entry[] {
-    return this.events?.ofKinds(Kind.suspect, maxKind).filter((entry) => entry.deadline > now) ?? []
+    return this.events?.getEntriesByKind(Kind.suspect, maxKind).filter((entry) => entry.deadline > now) ?? []
   }
 
   /** The size of events and membership messages, as counted toward `maxEventBytes`. */
@@ -224,7 +224,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   // ---- appending and dropping
 
   /** Writes the entries that every log starts with: the metadata and the capabilities. */
-  writeOpening({ metadata, capabilities }: LogOpening, now: number): void {
+  writeInitialEntries({ metadata, capabilities }: LogOpening, now: number): void {
     this.append(Kind.set, '', metadata, Infinity, now)
     if (capabilities !== undefined) this.append(Kind.set, capabilitiesKey, capabilities.bytes, Infinity, now)
   }
@@ -250,7 +250,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     now: number,
   ): Entry {
     this.#hasBeenComplete = true
-    this.#expectedAfter = 0
+    this.#expectEventsAfterSequence = 0
     // Remember where the table records start, so that dropping them doesn't scan all earlier keys.
     if (this.tableRecordBytes === 0) this.#recordsDroppedUntil = this.maxVersion
     const version = this.maxVersion + 1
@@ -258,8 +258,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     const entry = new Entry(kind, key, version, deadline)
     if (kind === Kind.event) entry.sequence = ++this.eventSequence
     // There is no signature before the first start, but `keyed` already uses the signed format.
-    const hasTail = this.signature !== undefined || (this.keyed.isSigned && kind <= Kind.tombstone)
-    const stored = hasTail ? encodeUnsigned(value, kind, deadline - now) : value
+    const usesSignedFormat = this.signature !== undefined || (this.keyed.isSigned && kind <= Kind.tombstone)
+    const stored = usesSignedFormat ? encodeUnsigned(value, kind, deadline - now) : value
     if (kind > Kind.tombstone) this.#appendEvent(entry, stored)
     else this.keyed.replace(before, entry, stored, 0, stored.length)
     return entry
@@ -290,7 +290,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   /** Drops all entries without calling the listener. */
   clear(): void {
-    this.#removal?.return()
+    this.#resyncCleanupTask?.return()
     this.keyed.clear()
     this.#resync = undefined
     this.highestReported = 0
@@ -316,7 +316,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /** The version up to which a delta after `from` has all entries for a receiver; see {@link Omissions}. */
-  completeUntil(from: number, receiver: Receiver | undefined): number {
+  completeUntil(from: number, receiver: OmissionAwareReceiver | undefined): number {
     return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
   }
 
@@ -324,7 +324,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats later events as
    * new, so a replica that is still making its first copy reports at least the version at which it discovered the log.
    */
-  reportedVersion(from: number, receiver: Receiver | undefined): number {
+  reportedVersion(from: number, receiver: OmissionAwareReceiver | undefined): number {
     const version = this.completeUntil(from, receiver)
     const isPartial = from === 0 && this.isFirstCopy && version === this.maxVersion
     return isPartial ? Math.max(version, Math.min(this.discoveryVersion, this.highestReported)) : version
@@ -351,8 +351,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     atLeastOne: boolean,
     now: number,
     proofs?: EntryProofs,
-    receiver?: Receiver,
-    maxVersion?: number,
+    receiver?: OmissionAwareReceiver,
+    untilVersion?: number,
   ): number {
     const omissions = this.#omissions
     const nextKeyed = this.keyed.after(from, proofs === undefined ? 'bytes' : 'text')
@@ -361,11 +361,11 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     let event = nextEvent()
     let last = from
     let reached = this.completeUntil(from, receiver)
-    if (maxVersion !== undefined && maxVersion < reached) reached = maxVersion
+    if (untilVersion !== undefined && untilVersion < reached) reached = untilVersion
     for (;;) {
       const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
       if (entry === undefined || entry.version > reached) break
-      const omission = receiver && (omissions?.get(entry.version) ?? omissionFor(entry, receiver.limits))
+      const omission = receiver && (omissions?.get(entry.version) ?? getOmissionForReceiver(entry, receiver.limits))
       const start = writer.length
       const isForced = atLeastOne && last === from
       const fits = omission !== undefined || start + entry.length < end
@@ -391,7 +391,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   /** Starts a resync with a sender that has collected tombstones up to `gc`. */
   resync(gc: number): void {
-    if (this.#removal !== undefined) runToCompletion(this.#removal)
+    if (this.#resyncCleanupTask !== undefined) runToCompletion(this.#resyncCleanupTask)
     const version = Math.min(this.gaplessVersion, this.#removeInheritedOmissions() - 1)
     const old = { hasEntries: this.hasEntries, bytes: Math.min(this.valueBytes, 2 * this.limits.maxStateBytes) }
     this.#resync ??= new Resync()
@@ -430,19 +430,19 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
         const record = readRecord(reader, version, this.limits, proofs)
         if (record === undefined) return
         const cause = getOmissionCause(record, this.limits, allowedOmissions)
-        this.#receive(record, reader, proofs && readProof(reader, record, proofs), cause, now)
+        this.#receiveRecord(record, reader, proofs && readProof(reader, record, proofs), cause, now)
         version = record.version
       }
     } finally {
       this.events?.endMessage()
       if (version > this.maxVersion) this.entryArrivedAt = now
-      this.#advance(version)
-      this.keyed.collectExcess(now)
+      this.#advanceVersion(version)
+      this.keyed.collectExcessTombstones(now)
     }
   }
 
   /** Applies a record unless it is already known. In a signed log, `proven` is its value followed by the proof. */
-  #receive(
+  #receiveRecord(
     record: ReceivedRecord,
     reader: Reader,
     proven: BorrowedBytes | undefined,
@@ -459,9 +459,9 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     const isRecord = kind === Kind.set && isTableKey(key)
     if (isRecord && (cause !== undefined || !this.#hasRoomForRecord(length))) this.listener.tableRecordMissed(this)
     else if (cause !== undefined)
-      this.#omit(entry, createOmission(entry, source, start, length, valueBytes), cause, now)
+      this.#storeWithoutValue(entry, createOmission(entry, source, start, length, valueBytes), cause, now)
     else if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
-    else this.#apply(entry, length === 0 ? noBytes : reader.view(start, length), proven, now)
+    else this.#applyKeyedEntry(entry, length === 0 ? noBytes : reader.view(start, length), proven, now)
   }
 
   #hasRoomForRecord(bytes: number): boolean {
@@ -469,7 +469,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /** Stores an entry without its value. A key becomes a tombstone, kept for the value's TTL plus the grace period. */
-  #omit(entry: Entry, omission: Omission, cause: OmissionCause, now: number): void {
+  #storeWithoutValue(entry: Entry, omission: Omission, cause: OmissionCause, now: number): void {
     if (omission.isEvent) {
       this.#reportMissedEvents(entry.sequence)
       if (entry.deadline <= now) return
@@ -477,7 +477,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     } else {
       entry.kind = Kind.tombstone
       entry.deadline += this.limits.tombstoneGraceMs
-      this.#apply(entry, noBytes, undefined, now)
+      this.#applyKeyedEntry(entry, noBytes, undefined, now)
     }
     this.#omissions ??= new Omissions()
     this.#omissions.add(entry.version, omission, cause)
@@ -485,11 +485,11 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /** Omits a value because the replica is full, and removes the key's previous value. */
-  #drop(entry: Entry, before: Entry | undefined, omission: Omission, now: number): void {
+  #dropValueWhenFull(entry: Entry, before: Entry | undefined, omission: Omission, now: number): void {
     if (before !== undefined) this.keyed.expireIfDue(before, now)
     if (before !== undefined) this.keyed.delete(before)
     this.#omissions ??= new Omissions()
-    this.#omissions.dropped(entry.version, this.valueBytes)
+    this.#omissions.recordOutOfSpace(entry.version, this.valueBytes)
     if (before?.kind === Kind.set) this.listener.removed(this, entry.key)
     this.listener.omitted(this, omission, 'maxStateBytes')
   }
@@ -499,7 +499,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * `eventSequence` if the delta reached that version. `isComplete` means that the sender's replica is also complete.
    */
   finishDelta(to: number, latest: number, eventSequence: number | undefined, isComplete = false): void {
-    this.#advance(to)
+    this.#advanceVersion(to)
     this.highestReported = Math.max(this.highestReported, latest)
     if (isComplete && to >= this.highestReported) this.completeVersion = to
     if (eventSequence === undefined || to < this.maxVersion) return
@@ -507,32 +507,32 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     // deleted.
     if (this.#resync?.isRunning === true && to >= this.highestReported) {
       this.#resync.end()
-      this.#expiry.slices.add((this.#removal = this.#removeUnconfirmed(this.#resync)))
+      this.#expiry.slices.add((this.#resyncCleanupTask = this.#removeUnconfirmed(this.#resync)))
     }
     this.#reportMissedEvents(eventSequence)
     this.#hasBeenComplete = true
-    this.#expectedAfter = 0
+    this.#expectEventsAfterSequence = 0
   }
 
   /** Treats events after `count` as missed if they never arrive, even in the first sync, which can take minutes. */
   expectEventsAfter(count: number): void {
-    this.#expectedAfter = Math.min(this.#expectedAfter, count)
+    this.#expectEventsAfterSequence = Math.min(this.#expectEventsAfterSequence, count)
   }
 
-  #advance(to: number): void {
+  #advanceVersion(to: number): void {
     if (to > this.maxVersion) this.maxVersion = to
   }
 
   /** Reports the events up to `sequence` that never arrived. */
   #reportMissedEvents(sequence: number): void {
     if (sequence <= this.eventSequence) return
-    const missing = sequence - Math.max(this.eventSequence, this.deliveredSequence, this.#expectedAfter)
+    const missing = sequence - Math.max(this.eventSequence, this.deliveredSequence, this.#expectEventsAfterSequence)
     this.eventSequence = sequence
     if (missing > 0) this.listener.eventsMissed(this, missing)
   }
 
   /** `value` is a view into the message. A signed log stores `proven` instead: the value followed by its proof. */
-  #apply(entry: Entry, value: Uint8Array, proven: BorrowedBytes | undefined, now: number): void {
+  #applyKeyedEntry(entry: Entry, value: Uint8Array, proven: BorrowedBytes | undefined, now: number): void {
     const { key } = entry
     const stored = proven ?? value
     const { length } = stored
@@ -541,7 +541,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     const before = keyed.get(key)
     const growth = entry.deadline > now ? sizeOfValue(entry) - sizeOfValue(before) : 0
     if (growth > 0 && !this.#hasRoom(key, this.valueBytes + growth)) {
-      return this.#drop(entry, before, createOmission(entry, stored, 0, length, length), now)
+      return this.#dropValueWhenFull(entry, before, createOmission(entry, stored, 0, length, length), now)
     }
     const isRepeated = before !== undefined && before.version === entry.version
     if (before !== undefined) keyed.expireIfDue(before, now)
@@ -591,15 +591,15 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     if (isEvent && entry.sequence > this.eventSequence) {
       this.#reportMissedEvents(entry.sequence - 1)
       this.eventSequence = entry.sequence
-      if (entry.deadline > this.eventsUntil) this.eventsUntil = entry.deadline
+      if (entry.deadline > this.latestEventDeadline) this.latestEventDeadline = entry.deadline
     }
     if (entry.deadline <= now) {
-      if (isEvent && isNew && entry.sequence > this.#expectedAfter) this.listener.eventsMissed(this, 1)
+      if (isEvent && isNew && entry.sequence > this.#expectEventsAfterSequence) this.listener.eventsMissed(this, 1)
       return
     }
     if (proven === undefined) {
       this.#getOrCreateEvents().appendReceived(entry, message, start, end)
-      this.#eventStored(entry)
+      this.#onEventStored(entry)
     } else this.#appendEvent(entry, proven)
     if (!isNew) return
     if (isEvent) this.listener.event(this, entry)
@@ -611,7 +611,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     for (const entry of this.keyed.unconfirmed()) {
       this.keyed.delete(entry)
       const { kind, key } = entry
-      if (kind === Kind.set && !isOpeningKey(key)) this.listener.removed(this, key)
+      if (kind === Kind.set && !isInitialEntryKey(key)) this.listener.removed(this, key)
       yield
     }
     resync.extraBytes = 0
@@ -624,12 +624,12 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   entryReplaced(version: number): void {
-    this.#omissions?.replaced(version)
+    this.#omissions?.onEntryReplaced(version)
   }
 
   tombstoneCollected(version: number, now: number): void {
     if (version <= this.maxVersion) this.gcVersion = Math.max(this.gcVersion, version)
-    this.#omissions?.collected(version, now)
+    this.#omissions?.onTombstoneCollected(version, now)
   }
 
   // ---- events
@@ -642,7 +642,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   #appendEvent(entry: Entry, value: BorrowedBytes): void {
     this.#getOrCreateEvents().append(entry, value, 0, value.length)
-    this.#eventStored(entry)
+    this.#onEventStored(entry)
   }
 
   #getOrCreateEvents(): EventLog {
@@ -650,7 +650,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /** Drops the oldest events beyond `maxEventBytes`, and schedules the expiry of the new one. */
-  #eventStored(entry: Entry): void {
+  #onEventStored(entry: Entry): void {
     this.events?.dropOldest(this.limits.maxEventBytes, this.sentVersion)
     if (entry.deadline < (this.#eventTimer?.deadline ?? Infinity)) this.#expireEventsAt(entry.deadline)
   }

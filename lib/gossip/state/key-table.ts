@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { assert, checkAfterChange } from '../../common/pure/checks.js'
-import { endsStep, type Steps } from '../../common/pure/slices.js'
-import { isOpeningKey } from '../wire/records.js'
+import { shouldYieldAfterRow, type Steps } from '../../common/pure/slices.js'
+import { isInitialEntryKey } from '../wire/records.js'
 import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
@@ -23,9 +23,11 @@ export class KeyTable implements RowOwner {
   readonly #expiry: Expiry
   readonly #owner: TimerOwner
   /** For each row: twice the entry's position in the log, plus its kind. */
-  readonly #states = new Column(8)
+  readonly #positionsAndKinds = new Column(8)
   readonly #timers = new RowTimers()
-  readonly #log = new RowLog((row, position) => this.#states.set(row, 2 * position + (this.#states.at(row) & 1)))
+  readonly #log = new RowLog((row, position) =>
+    this.#positionsAndKinds.set(row, 2 * position + (this.#positionsAndKinds.at(row) & 1)),
+  )
 
   constructor(expiry: Expiry, owner: TimerOwner, hashSeed: number, isSigned: boolean) {
     this.#index = new KeyIndex(hashSeed, this, expiry.slices)
@@ -43,7 +45,7 @@ export class KeyTable implements RowOwner {
 
   get(key: string): Entry | undefined {
     const row = this.#index.find(key)
-    return row < 0 ? undefined : this.#at(row, key)
+    return row < 0 ? undefined : this.#createEntryAt(row, key)
   }
 
   /** Points a stored entry to the bytes of its key. */
@@ -53,7 +55,7 @@ export class KeyTable implements RowOwner {
 
   /** Returns the entry that a timer belongs to, or undefined if the timer belongs to another table. */
   getByTimer(timer: Timer): Entry | undefined {
-    return this.#timers.at(timer.row) === timer ? this.#at(timer.row) : undefined
+    return this.#timers.at(timer.row) === timer ? this.#createEntryAt(timer.row) : undefined
   }
 
   /**
@@ -63,7 +65,7 @@ export class KeyTable implements RowOwner {
   keys(now: number, prefix: string): string[] {
     const keys: string[] = []
     for (let row = 0; row < this.#index.rowCount; row++) {
-      const key = this.#index.hasPrefix(row, prefix) ? this.#listedKey(row, now) : undefined
+      const key = this.#index.hasPrefix(row, prefix) ? this.#getVisibleKey(row, now) : undefined
       if (key !== undefined) keys.push(key)
     }
     return keys
@@ -73,13 +75,14 @@ export class KeyTable implements RowOwner {
    * Yields each key that has a value, and undefined for every other entry. Skips keys that are added during iteration.
    */
   *walkKeys(now: number): Iterable<string | undefined> {
-    for (const row of this.#index.rows({ includeAdded: false })) yield this.#listedKey(row, now)
+    for (const row of this.#index.rows({ includeAdded: false })) yield this.#getVisibleKey(row, now)
   }
 
-  #listedKey(row: number, now: number): string | undefined {
-    if ((this.#states.at(row) & 1) !== Kind.set || (this.#timers.at(row)?.deadline ?? Infinity) <= now) return undefined
+  #getVisibleKey(row: number, now: number): string | undefined {
+    if ((this.#positionsAndKinds.at(row) & 1) !== Kind.set || (this.#timers.at(row)?.deadline ?? Infinity) <= now)
+      return undefined
     const key = this.#index.keyAt(row)
-    return isOpeningKey(key) ? undefined : key
+    return isInitialEntryKey(key) ? undefined : key
   }
 
   /**
@@ -92,8 +95,8 @@ export class KeyTable implements RowOwner {
     return () => {
       const row = next()
       if (row < 0) return undefined
-      if (keyAs === 'text') return this.#at(row)
-      const entry = this.#at(row, '')
+      if (keyAs === 'text') return this.#createEntryAt(row)
+      const entry = this.#createEntryAt(row, '')
       this.#index.pointToKey(entry, row)
       return entry
     }
@@ -104,12 +107,12 @@ export class KeyTable implements RowOwner {
    * during iteration.
    */
   *unconfirmed(): IterableIterator<Entry> {
-    for (const row of this.#log.unconfirmed()) yield this.#at(row)
+    for (const row of this.#log.unconfirmed()) yield this.#createEntryAt(row)
   }
 
   /** The entry in a row. */
-  #at(row: number, key = this.#index.keyAt(row)): Entry {
-    const state = this.#states.at(row)
+  #createEntryAt(row: number, key = this.#index.keyAt(row)): Entry {
+    const state = this.#positionsAndKinds.at(row)
     const version = this.#log.versionAt(state >>> 1)
     const entry = new Entry((state & 1) as Kind, key, version, this.#timers.at(row)?.deadline ?? Infinity)
     this.#heap.pointToValue(entry, row)
@@ -125,8 +128,8 @@ export class KeyTable implements RowOwner {
   put(entry: Entry, source: BorrowedBytes, start: number, end: number): void {
     const { size } = this.#index
     const row = this.#index.add(entry.key)
-    if (size === this.#index.size) this.#release(row)
-    this.#states.set(row, 2 * this.#log.append(row, entry.version) + entry.kind)
+    if (size === this.#index.size) this.#releaseRow(row)
+    this.#positionsAndKinds.set(row, 2 * this.#log.append(row, entry.version) + entry.kind)
     if (entry.deadline !== Infinity) this.#timers.put(this.#expiry.add(this.#owner, entry.deadline, row))
     this.#heap.put(row, source, start, end)
     this.#heap.pointToValue(entry, row)
@@ -146,7 +149,7 @@ export class KeyTable implements RowOwner {
   makeTombstone(entry: Entry): void {
     const row = this.#rowOf(entry.key)
     entry.kind = Kind.tombstone
-    this.#states.set(row, this.#states.at(row) | Kind.tombstone)
+    this.#positionsAndKinds.set(row, this.#positionsAndKinds.at(row) | Kind.tombstone)
   }
 
   /** Sets a new deadline for the entry whose timer has just fired. */
@@ -157,7 +160,7 @@ export class KeyTable implements RowOwner {
   /** Removes a stored entry. */
   delete({ key }: Entry): void {
     const row = this.#rowOf(key)
-    this.#release(row)
+    this.#releaseRow(row)
     this.#index.delete(row)
     checkAfterChange(this)
   }
@@ -182,28 +185,28 @@ export class KeyTable implements RowOwner {
     for (const row of this.#index.rows()) {
       const timer = this.#timers.at(row)
       if (timer !== undefined) this.#expiry.cancel(timer)
-      if (timer !== undefined || endsStep(row)) yield
+      if (timer !== undefined || shouldYieldAfterRow(row)) yield
     }
   }
 
   /** Releases a row's value, its timer and its position in the log. */
-  #release(row: number): void {
+  #releaseRow(row: number): void {
     this.#heap.release(row)
     const timer = this.#timers.take(row)
     if (timer !== undefined) this.#expiry.cancel(timer)
-    this.#log.remove(this.#states.at(row) >>> 1)
+    this.#log.remove(this.#positionsAndKinds.at(row) >>> 1)
   }
 
   moveRow(from: number, to: number): void {
-    this.#states.copyRow(from, to)
-    this.#log.setRow(this.#states.at(to) >>> 1, to)
+    this.#positionsAndKinds.copyRow(from, to)
+    this.#log.setRow(this.#positionsAndKinds.at(to) >>> 1, to)
     this.#heap.moveRow(from, to)
     this.#timers.move(from, to)
   }
 
   truncateRows(count: number): void {
     this.#log.truncate()
-    this.#states.truncate(count)
+    this.#positionsAndKinds.truncate(count)
     this.#heap.truncateRows(count)
     this.#timers.truncate(count)
   }
@@ -212,7 +215,7 @@ export class KeyTable implements RowOwner {
   check(): number {
     const positions = this.#log.check(this.#index.size, (row, position) => {
       assert(this.#index.has(row), 'each entry of a log has a key')
-      assert(this.#states.at(row) >>> 1 === position, 'each row knows its position in the log')
+      assert(this.#positionsAndKinds.at(row) >>> 1 === position, 'each row knows its position in the log')
       assert((this.#timers.at(row)?.row ?? row) === row, 'each timer knows its row')
     })
     return positions + this.#index.check() + this.#heap.check(this.#index)

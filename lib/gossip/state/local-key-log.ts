@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { isOpeningKey, type LogOpening } from '../wire/records.js'
+import { isInitialEntryKey, type LogOpening } from '../wire/records.js'
 import { Entry, isForNewcomers, isTableKey, Kind } from './entry.js'
 import { formerIncarnationsKey } from './delivered-events.js'
 import { KeyLog } from './key-log.js'
@@ -16,9 +16,9 @@ interface CarriedOverEvents {
 /** The local peer's log, which is the only one that it writes to. Assigns versions to new entries, and signs them. */
 export class LocalKeyLog extends KeyLog {
   /** The entries written since the last signature. Limited to `maxSignedBatch`. */
-  #unsigned: Entry[] = []
+  #unsignedEntries: Entry[] = []
   /** The sliced renumbering task from the latest `restart`. */
-  #renumbering: Steps | undefined
+  #renumberTask: Steps | undefined
   /** While a renumbering is in progress: the keys written since it started, ordered by their last write. */
   #keysWrittenDuringRestart: Set<string> | undefined
 
@@ -27,7 +27,7 @@ export class LocalKeyLog extends KeyLog {
    * delivered to peers that join later.
    */
   write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
-    this.keyed.collectExcess(now)
+    this.keyed.collectExcessTombstones(now)
     this.#keysWrittenDuringRestart?.delete(key)
     this.#keysWrittenDuringRestart?.add(key)
     if (kind === Kind.event && isForNewcomers(this.maxVersion, this.eventSequence) !== forNewcomers) this.#skipVersion()
@@ -54,15 +54,15 @@ export class LocalKeyLog extends KeyLog {
   }
 
   #signLater(entry: Entry): void {
-    if (this.signature === undefined || this.#unsigned.push(entry) < thresholds.maxSignedBatch) return
+    if (this.signature === undefined || this.#unsignedEntries.push(entry) < thresholds.maxSignedBatch) return
     crossings.maxSignedBatch++
     this.sign()
   }
 
   /** Signs the entries since the last signature. Does nothing in clusters without certificates. */
   override sign(): void {
-    if (this.#unsigned.length === 0) return
-    const entries = this.#unsigned.splice(0)
+    if (this.#unsignedEntries.length === 0) return
+    const entries = this.#unsignedEntries.splice(0)
     for (const entry of entries) {
       if (entry.kind > Kind.tombstone) continue
       const held = this.keyed.get(entry.key)
@@ -86,20 +86,20 @@ export class LocalKeyLog extends KeyLog {
    * last step has run.
    */
   restart(opening: LogOpening, formerIncarnations: Uint8Array | undefined, now: number): Steps {
-    const events = formerIncarnations === undefined ? [] : (this.events?.ofKinds(Kind.event, Kind.event) ?? [])
+    const events = formerIncarnations === undefined ? [] : (this.events?.getEntriesByKind(Kind.event, Kind.event) ?? [])
     const kept = events.map((entry) => ({ entry, value: copyValue(entry) }))
     const eventSequence = formerIncarnations === undefined ? 0 : this.eventSequence
-    this.#renumbering?.return()
+    this.#renumberTask?.return()
     this.#keysWrittenDuringRestart = undefined
-    this.#unsigned = []
+    this.#unsignedEntries = []
     this.unconfirmAll()
     this.maxVersion = 0
     this.eventSequence = 0
-    this.writeOpening(opening, now)
+    this.writeInitialEntries(opening, now)
     if (formerIncarnations !== undefined && eventSequence > 0)
       this.write(Kind.set, formerIncarnationsKey, formerIncarnations, Infinity, now)
     this.#keysWrittenDuringRestart = new Set()
-    return (this.#renumbering = this.#renumber(this.#keysWrittenDuringRestart, { kept, eventSequence }, now))
+    return (this.#renumberTask = this.#renumber(this.#keysWrittenDuringRestart, { kept, eventSequence }, now))
   }
 
   *#renumber(writtenKeys: Set<string>, events: CarriedOverEvents, now: number): Steps {
@@ -124,7 +124,7 @@ export class LocalKeyLog extends KeyLog {
 
   #rewrite(entry: Entry, now: number): void {
     const { kind, key, deadline } = entry
-    if (kind !== Kind.set || isOpeningKey(key) || key === formerIncarnationsKey) this.keyed.delete(entry)
+    if (kind !== Kind.set || isInitialEntryKey(key) || key === formerIncarnationsKey) this.keyed.delete(entry)
     else this.store(entry, kind, key, viewValue(entry), deadline, now)
   }
 
@@ -136,8 +136,8 @@ export class LocalKeyLog extends KeyLog {
 
   override clear(): void {
     super.clear()
-    this.#renumbering?.return()
+    this.#renumberTask?.return()
     this.#keysWrittenDuringRestart = undefined
-    this.#unsigned = []
+    this.#unsignedEntries = []
   }
 }

@@ -59,7 +59,7 @@ export function checkLegacyRoom(
 }
 
 /** Whether a copy of a table record fits in the local log and leaves room for the user's writes. Doesn't throw. */
-export function fitsAsCopy(config: GossipConfig, log: KeyLog, key: string, record: Uint8Array): boolean {
+export function hasRoomForTableCopy(config: GossipConfig, log: KeyLog, key: string, record: Uint8Array): boolean {
   if (record.length > config.maxValueBytes || textLength(key) > config.maxKeyBytes) return false
   return log.keyed.stateBytes + sizeOfKeyValue(key, record) <= copyLogSizeFactor * config.maxStateBytes
 }

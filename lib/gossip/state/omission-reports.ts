@@ -9,7 +9,7 @@ import { omissionCauses, type Omission, type OmissionCause } from './omissions.j
 import type { Outbox } from '../replication/outbox.js'
 
 /** The minimum interval between reports for the same log and cause. */
-const reportEveryMs = 10_000
+const reportIntervalMs = 10_000
 
 /** Reports omitted entries, both on the peer that omitted them and on the log's owner. */
 export class OmissionReports {
@@ -30,7 +30,7 @@ export class OmissionReports {
     if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
     const member = this.#memberList.getByName(owner)
     const reportedAt = member?.replication.omissionReportedAt?.[cause] ?? -Infinity
-    if (member === undefined || now < reportedAt + reportEveryMs) return
+    if (member === undefined || now < reportedAt + reportIntervalMs) return
     ReplicationState.markOmissionReported(member, cause, now)
     const limit = cause === 'source' ? 0 : this.#config[cause]
     this.#effects.notify({ kind: 'incomplete', owner, by: this.#memberList.self.name, cause, limit })

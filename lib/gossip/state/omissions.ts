@@ -19,7 +19,7 @@ export const omissionCauses = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] 
 export type OmissionCause = (typeof omissionCauses)[number] | 'source'
 
 /** A peer that accepts deltas with placeholders for omitted entries. */
-export interface Receiver {
+export interface OmissionAwareReceiver {
   readonly limits: EntryLimits
   /**
    * Whether the receiver accepts a placeholder for any entry. That is the case once the owner is gone, because a
@@ -70,7 +70,7 @@ export function findExceededLimit(key: string, valueBytes: number, limits: Entry
  */
 export class Omissions {
   /** The omitted entries by version. Limited to `maxOmissions`. */
-  readonly #tracked = new Map<number, Omission>()
+  readonly #omissionsByVersion = new Map<number, Omission>()
   /**
    * The keys, by version, that are missing only because a relay had omitted them. The owner can send them if it
    * returns.
@@ -85,34 +85,35 @@ export class Omissions {
   add(version: number, omission: Omission, cause: OmissionCause): void {
     if (cause === 'source' && !omission.isEvent && this.inherited.size < thresholds.maxOmissions)
       this.inherited.set(version, omission.key)
-    if (this.#tracked.size < thresholds.maxOmissions) return void this.#tracked.set(version, omission)
+    if (this.#omissionsByVersion.size < thresholds.maxOmissions)
+      return void this.#omissionsByVersion.set(version, omission)
     crossings.maxOmissions++
     this.#markUntracked(version)
   }
 
   /** Removes the omitted events that have expired. */
   expire(now: number): void {
-    for (const [version, { isEvent, deadline }] of this.#tracked) {
-      if (isEvent && deadline <= now) this.#tracked.delete(version)
+    for (const [version, { isEvent, deadline }] of this.#omissionsByVersion) {
+      if (isEvent && deadline <= now) this.#omissionsByVersion.delete(version)
     }
   }
 
   /** Records an entry that didn't fit because the replica already had `valueBytes` of values. */
-  dropped(version: number, valueBytes: number): void {
+  recordOutOfSpace(version: number, valueBytes: number): void {
     this.fullAtBytes = valueBytes
     this.#markUntracked(version)
   }
 
   /** Called when a later entry has replaced the one with this version. */
-  replaced(version: number): void {
+  onEntryReplaced(version: number): void {
     this.inherited.delete(version)
-    this.#tracked.delete(version)
+    this.#omissionsByVersion.delete(version)
   }
 
   /** Called when the tombstone that represented the omitted entry with this version has been collected. */
-  collected(version: number, now: number): void {
-    if ((this.#tracked.get(version)?.deadline ?? now) > now) this.#markUntracked(version)
-    this.#tracked.delete(version)
+  onTombstoneCollected(version: number, now: number): void {
+    if ((this.#omissionsByVersion.get(version)?.deadline ?? now) > now) this.#markUntracked(version)
+    this.#omissionsByVersion.delete(version)
   }
 
   #markUntracked(version: number): void {
@@ -120,13 +121,13 @@ export class Omissions {
   }
 
   get(version: number): Omission | undefined {
-    return this.#tracked.get(version)
+    return this.#omissionsByVersion.get(version)
   }
 
   /** Returns the highest version up to which a delta that starts after `from` is complete for this receiver. */
-  completeUntil(from: number, receiver: Receiver | undefined): number {
+  completeUntil(from: number, receiver: OmissionAwareReceiver | undefined): number {
     let first = this.firstUntrackedVersion
-    for (const [version, { key, valueBytes }] of this.#tracked) {
+    for (const [version, { key, valueBytes }] of this.#omissionsByVersion) {
       if (version <= from || version >= first) continue
       if (receiver?.acceptsAnyOmission === true) continue
       if (receiver === undefined || findExceededLimit(key, valueBytes, receiver.limits) === undefined) first = version

@@ -39,14 +39,14 @@ export class Resync {
   /** The extra capacity that the old entries may use beyond the usual size limit, until they are removed. */
   extraBytes = 0
   /** The highest version up to which the replica had no gaps before its latest resync. */
-  #versionBefore = 0
+  #versionBeforeResync = 0
 
   /** Starts a resync. `version` is the version up to which the replica has no gaps. */
   start(version: number, old: { readonly hasEntries: boolean; readonly bytes: number }): void {
     this.isRunning = true
     this.hasOldEntries = old.hasEntries
     this.extraBytes = old.bytes
-    this.#versionBefore = Math.max(this.#versionBefore, version)
+    this.#versionBeforeResync = Math.max(this.#versionBeforeResync, version)
   }
 
   end(): void {
@@ -59,8 +59,8 @@ export class Resync {
    * if the replica has a newer entry for the key, or had already passed this version and no longer had the entry.
    */
   isOutdated(keyed: KeyedEntries, key: string, version: number): boolean {
-    if (version > this.#versionBefore && !this.isRunning) return false
+    if (version > this.#versionBeforeResync && !this.isRunning) return false
     const held = keyed.get(key)?.version ?? 0
-    return held > version || (version <= this.#versionBefore && held !== version)
+    return held > version || (version <= this.#versionBeforeResync && held !== version)
   }
 }

@@ -25,8 +25,8 @@ export class RowLog {
   /** Number of entries. */
   #size = 0
   /** Entries before this position are unconfirmed. From this position on, versions are in ascending order. */
-  readonly #start: Cursor = { position: 0 }
-  readonly #cursors = [this.#start]
+  readonly #firstConfirmed: Cursor = { position: 0 }
+  readonly #cursors = [this.#firstConfirmed]
   /** The bounds of the gap left by the sweep in progress. Both are 0 if there is no sweep. */
   #gapStart = 0
   #gapEnd = 0
@@ -42,7 +42,7 @@ export class RowLog {
 
   /** Returns a function that yields the next confirmed row after `version` on each call, and -1 at the end. */
   after(version: number): () => number {
-    let { position } = this.#start
+    let { position } = this.#firstConfirmed
     for (let high = this.#length; position < high;) {
       const middle = (position + high) >>> 1
       if (this.#versions.at(this.#skipGap(middle)) <= version) position = middle + 1
@@ -66,7 +66,7 @@ export class RowLog {
     const cursor = { position: 0 }
     this.#cursors.push(cursor)
     try {
-      while ((cursor.position = this.#skipGap(cursor.position)) < this.#start.position) {
+      while ((cursor.position = this.#skipGap(cursor.position)) < this.#firstConfirmed.position) {
         const row = this.#rows.at(cursor.position++)
         if (row !== noRow) yield row
       }
@@ -125,7 +125,7 @@ export class RowLog {
   }
 
   unconfirmAll(): void {
-    this.#start.position = this.#length
+    this.#firstConfirmed.position = this.#length
   }
 
   /** Frees the memory after the last position. */
@@ -136,7 +136,7 @@ export class RowLog {
 
   /** Asserts the log's invariants, and passes each entry to the owner's `check`. Returns the number of positions. */
   check(size: number, each: (row: number, position: number) => void): number {
-    const start = this.#start.position
+    const start = this.#firstConfirmed.position
     let count = 0
     let previous = 0
     for (let position = this.#skipGap(0); position < this.#length; position = this.#skipGap(position + 1)) {

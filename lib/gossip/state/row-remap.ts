@@ -54,7 +54,7 @@ export class RowRemap implements RowMapping {
   #oldRows: Column | undefined
 
   /** Keeps the row that the compaction has reached, and returns its new number. */
-  keep(): number {
+  keepCurrentRow(): number {
     this.#oldRows ??= new Column(8)
     this.#oldRows.set(this.count, this.reached)
     return this.count++

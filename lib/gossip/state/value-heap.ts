@@ -36,7 +36,7 @@ export class ValueHeap {
   readonly #chunks: (ValueChunk | undefined)[] = [undefined, undefined]
   readonly #freeChunkIds = [1]
   /** The ID of the chunk that new values are appended to. */
-  #current = 0
+  #currentChunkId = 0
   /** For each row: the ID of its chunk, and the offset of its header. */
   readonly #locations = new Column(16)
   /** The total size of all values, including their headers. */
@@ -51,7 +51,7 @@ export class ValueHeap {
   put(row: number, source: BorrowedBytes, start: number, end: number): void {
     if (start === end) return
     const size = valueHeaderBytes + end - start
-    const before = this.#current
+    const before = this.#currentChunkId
     const chunkId = this.#reserve(size)
     const chunk = this.#chunks[chunkId] as ValueChunk
     const { bytes, used } = chunk
@@ -65,7 +65,7 @@ export class ValueHeap {
     chunk.live += size
     this.#liveBytes += size
     // The current chunk is never compacted, so check the previous one now.
-    if (before !== 0 && before !== this.#current) this.#compactIfSparse(before)
+    if (before !== 0 && before !== this.#currentChunkId) this.#compactIfSparse(before)
   }
 
   /** Points an entry to the value of a row. */
@@ -86,8 +86,8 @@ export class ValueHeap {
     this.#locations.set(2 * row, 0)
     chunk.live -= size
     this.#liveBytes -= size
-    if (chunkId === this.#current && chunk.live === 0) this.#current = 0
-    if (chunkId !== this.#current) this.#compactIfSparse(chunkId)
+    if (chunkId === this.#currentChunkId && chunk.live === 0) this.#currentChunkId = 0
+    if (chunkId !== this.#currentChunkId) this.#compactIfSparse(chunkId)
   }
 
   /** Reassigns a value to another row; see `RowOwner`. */
@@ -142,7 +142,7 @@ export class ValueHeap {
     for (const [chunkId, chunk] of this.#chunks.entries()) {
       if (chunk === undefined) continue
       assert(chunk.live === liveBytes[chunkId] && chunk.used <= chunk.bytes.length, 'a chunk counts its values')
-      assert(chunkId === this.#current || chunk.live * 2 >= chunk.bytes.length, 'each full chunk is half in use')
+      assert(chunkId === this.#currentChunkId || chunk.live * 2 >= chunk.bytes.length, 'each full chunk is half in use')
     }
     assert(
       this.#freeChunkIds.every((chunkId) => this.#chunks[chunkId] === undefined),
@@ -169,8 +169,8 @@ export class ValueHeap {
 
   /** Returns the ID of a chunk with at least `length` free bytes, allocating one if necessary. */
   #reserve(length: number): number {
-    const current = this.#chunks[this.#current]
-    if (current !== undefined && current.bytes.length - current.used >= length) return this.#current
+    const current = this.#chunks[this.#currentChunkId]
+    if (current !== undefined && current.bytes.length - current.used >= length) return this.#currentChunkId
     // Size a new chunk like the total of all current values, so that a log with one small key stays small no matter how
     // often that key changes.
     const size = Math.min(thresholds.maxChunkBytes, Math.max(minChunkBytes, this.#liveBytes))
@@ -178,7 +178,7 @@ export class ValueHeap {
     const chunkId = this.#freeChunkIds.pop() ?? this.#chunks.length
     this.#chunks[chunkId] = createChunk(new Uint8Array(Math.max(size, length)), this.#signed)
     // A large value gets its own chunk. The current one stays open for smaller values.
-    if (length < size || current === undefined) this.#current = chunkId
+    if (length < size || current === undefined) this.#currentChunkId = chunkId
     return chunkId
   }
 }

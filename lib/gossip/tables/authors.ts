@@ -49,7 +49,7 @@ export class Author {
 export class Authors {
   readonly #byNumber: (Author | undefined)[] = [undefined]
   readonly #byId = new Map<string, Author>()
-  readonly #free: number[] = []
+  readonly #freeNumbers: number[] = []
   /** Maps a duplicate `Author` object to the equal one that has a number. */
   readonly #duplicates = new WeakMap<Author, Author>()
 
@@ -76,7 +76,7 @@ export class Authors {
       this.#duplicates.set(given, equal)
       return equal
     }
-    given.number = this.#free.pop() ?? this.#byNumber.length
+    given.number = this.#freeNumbers.pop() ?? this.#byNumber.length
     this.#byNumber[given.number] = given
     this.#byId.set(id, given)
     return given
@@ -87,7 +87,7 @@ export class Authors {
     if (--author.refCount > 0) return
     this.#byNumber[number] = undefined
     this.#byId.delete(author.id)
-    this.#free.push(number)
+    this.#freeNumbers.push(number)
     author.number = 0
   }
 }

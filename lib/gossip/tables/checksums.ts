@@ -18,7 +18,7 @@ export function bucketOf(keyHash: number): number {
 }
 
 /** A set of buckets, one bit each. */
-export class Buckets {
+export class BucketSet {
   readonly bits: Uint8Array
 
   constructor(bits: Uint8Array = new Uint8Array(bucketCount / 8)) {
@@ -34,10 +34,10 @@ export class Buckets {
   }
 
   /** Splits the set into its first `count` buckets and the rest. */
-  split(update: number): [Buckets, Buckets] {
-    const [first, rest] = [new Buckets(), new Buckets()]
+  split(count: number): [BucketSet, BucketSet] {
+    const [first, rest] = [new BucketSet(), new BucketSet()]
     for (let bucket = 0, taken = 0; bucket < bucketCount; bucket++) {
-      if (this.has(bucket)) (taken++ < update ? first : rest).add(bucket)
+      if (this.has(bucket)) (taken++ < count ? first : rest).add(bucket)
     }
     return [first, rest]
   }
@@ -110,8 +110,8 @@ export class Checksums {
   /**
    * Reads the output of `writeDifferingBuckets`. Returns the buckets in which the other peer may have something new.
    */
-  compareBuckets(reader: Reader, isDeep: boolean): Buckets {
-    const buckets = new Buckets()
+  compareBuckets(reader: Reader, isDeep: boolean): BucketSet {
+    const buckets = new BucketSet()
     while (reader.left > 0) {
       const group = reader.u8()
       if (group >= groupCount) throw new Malformed('over the limit', 'size')

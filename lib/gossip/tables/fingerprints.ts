@@ -11,7 +11,7 @@ const pairsPerStep = 8
  * The set of entries that the receiver of a repair already has, stored as a hash table with linear probing. Filling a
  * Map with that many entries would block the event loop.
  */
-export class Fingerprints {
+export class FingerprintSet {
   /**
    * The hash table, with two cells per slot: a key hash and a fingerprint. Two zeros mark a free slot, so the pair (0,
    * 0) can't be stored.
@@ -43,7 +43,7 @@ export class Fingerprints {
     for (let count = 0; request.left > 0; count++) {
       const keyHash = request.u32() | 0
       const fingerprint = request.u32() | 0
-      const at = this.#find(keyHash, fingerprint)
+      const at = this.#findSlot(keyHash, fingerprint)
       this.#cells.set(at, keyHash)
       this.#cells.set(at + 1, fingerprint)
       if (count % pairsPerStep === pairsPerStep - 1) yield
@@ -51,11 +51,11 @@ export class Fingerprints {
   }
 
   has(keyHash: number, fingerprint: number): boolean {
-    return !this.#isFree(this.#find(keyHash, fingerprint))
+    return !this.#isFree(this.#findSlot(keyHash, fingerprint))
   }
 
   /** Returns the index of the slot that contains a pair, or of the free slot where it would be inserted. */
-  #find(keyHash: number, fingerprint: number): number {
+  #findSlot(keyHash: number, fingerprint: number): number {
     const cells = this.#cells
     let at = mixSigned(mixSigned(keyHash ^ this.#seed) + fingerprint) & this.#mask
     while (!this.#isFree(at) && ((cells.at(at) | 0) !== keyHash || (cells.at(at + 1) | 0) !== fingerprint)) {

@@ -5,7 +5,7 @@ import type { Outbox } from '../replication/outbox.js'
 import { viewValue } from '../state/value-heap.js'
 import type { Reader } from '../wire/bytes.js'
 import type { TableRepairReceiver } from './repair-receiver.js'
-import { startStep, Step } from './steps.js'
+import { startRepairMessage, Step } from './steps.js'
 import type { Checksums } from './checksums.js'
 import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.js'
 
@@ -57,14 +57,14 @@ export class IdHandoff {
    * The leaving members whose final tables this peer had received before it started leaving itself. It accepts their
    * IDs.
    */
-  readonly #claimed = new WeakSet<Member>()
+  readonly #claimedMembers = new WeakSet<Member>()
   #request: IdRequest | undefined
   /** Set while `Joining` waits for an ID. */
-  #search: { readonly until: number; readonly asked: Set<Member> } | undefined
+  #idSearch: { readonly until: number; readonly asked: Set<Member> } | undefined
   #isLeaving = false
   #heir: Member | undefined
   /** The number of messages that the heir has yet to acknowledge, and when to stop waiting. */
-  #unacked = 0
+  #unackedMessages = 0
   #ackDeadline = -Infinity
 
   constructor(deps: IdHandoffDeps) {
@@ -77,11 +77,11 @@ export class IdHandoff {
   acquireId(now: number): boolean {
     if (this.#isLeaving) return false
     const { ids } = this.#deps
-    const { until, asked } = (this.#search ??= { until: now + requestTimeoutMs, asked: new Set() })
+    const { until, asked } = (this.#idSearch ??= { until: now + requestTimeoutMs, asked: new Set() })
     if (ids.needsId && now < until && (this.#continueRequest() || this.#askNextHolder(asked, now))) return true
-    this.#search = undefined
-    ids.joined()
-    this.#advertise(now)
+    this.#idSearch = undefined
+    ids.onJoined()
+    this.#advertiseSpareCount(now)
     return false
   }
 
@@ -101,7 +101,7 @@ export class IdHandoff {
     const holder = holders[random.below(holders.length)] as Member
     asked.add(holder)
     this.#request = { holder }
-    outbox.stream('repair', holder.name, [startStep(outbox, Step.wantsId, 0).take()])
+    outbox.stream('repair', holder.name, [startRepairMessage(outbox, Step.wantsId, 0).take()])
     return true
   }
 
@@ -132,7 +132,7 @@ export class IdHandoff {
 
   /** Records that this peer has a leaving member's final tables, and is about to send it `claimsIds`. */
   claim(leaver: Member, now: number): void {
-    this.#claimed.add(leaver)
+    this.#claimedMembers.add(leaver)
     this.#deps.keepConnection(leaver.name, now)
   }
 
@@ -142,31 +142,31 @@ export class IdHandoff {
     const checksum = reader.u32()
     const received = readIds(reader)
     const request = this.#request
-    if (this.#claimed.has(sender)) {
+    if (this.#claimedMembers.has(sender)) {
       ids.addSpares(received)
-      outbox.stream('repair', sender.name, [startStep(outbox, Step.hasIds, 0).take()])
+      outbox.stream('repair', sender.name, [startRepairMessage(outbox, Step.hasIds, 0).take()])
       if (this.#isLeaving) this.#sendToHeir(now)
-      else this.#advertise(now)
+      else this.#advertiseSpareCount(now)
     } else if (request?.holder === sender && request.id === undefined)
       this.#onResponse(request, received[0], checksum, now)
   }
 
   /** Handles `wantsId`. The sender is still joining, so it may not be a member yet. */
   onRequest(sender: string, now: number): void {
-    this.#send(sender, this.#isLeaving ? [] : this.#deps.ids.takeSpares(1))
-    this.#advertise(now)
+    this.#sendIds(sender, this.#isLeaving ? [] : this.#deps.ids.takeSpares(1))
+    this.#advertiseSpareCount(now)
   }
 
-  #advertise(now: number): void {
+  #advertiseSpareCount(now: number): void {
     // The leave message must remain the last entry in the log.
     if (this.#isLeaving) return
     const count = this.#deps.ids.spareCount
     this.#deps.advertiseSpares(count === 0 ? undefined : Uint8Array.of(count >> 8, count & 0xff), now)
   }
 
-  #send(to: string, ids: readonly string[]): void {
+  #sendIds(to: string, ids: readonly string[]): void {
     const { outbox, checksums } = this.#deps
-    const writer = startStep(outbox, Step.ids, 0)
+    const writer = startRepairMessage(outbox, Step.ids, 0)
     writer.u32(checksums.deep)
     writeIds(writer, ids)
     outbox.stream('repair', to, [writer.take()])
@@ -188,31 +188,31 @@ export class IdHandoff {
   onClaim(sender: Member, now: number): void {
     if (this.#heir?.isLive === true || !sender.isLive) return
     this.#heir = sender
-    this.#unacked = 0
+    this.#unackedMessages = 0
     this.#sendToHeir(now)
   }
 
   #sendToHeir(now: number): void {
     const { ids } = this.#deps
     if (this.#heir === undefined || ids.spareCount === 0) return
-    this.#send(this.#heir.name, ids.takeSpares(Infinity))
-    this.#unacked++
+    this.#sendIds(this.#heir.name, ids.takeSpares(Infinity))
+    this.#unackedMessages++
     this.#ackDeadline = now + ackTimeoutMs
   }
 
   /** Handles `hasIds`, the heir's acknowledgment of the IDs. */
   onAck(sender: Member): void {
-    if (sender === this.#heir) this.#unacked--
+    if (sender === this.#heir) this.#unackedMessages--
   }
 
   /** Called when the connection to a peer closes. */
-  disconnected(peer: string): void {
-    if (peer === this.#heir?.name) this.#unacked = 0
+  onDisconnected(peer: string): void {
+    if (peer === this.#heir?.name) this.#unackedMessages = 0
   }
 
   /** Whether IDs are in flight to the heir. Stopping now could lose them, or let a successor start too early. */
   awaitsHeir(now: number): boolean {
-    return this.#unacked > 0 && now < this.#ackDeadline
+    return this.#unackedMessages > 0 && now < this.#ackDeadline
   }
 }
 

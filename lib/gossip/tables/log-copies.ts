@@ -37,15 +37,15 @@ export class LogCopies {
   readonly #store: TableStore
   readonly #memberList: MemberList
   readonly #localLog: LocalLogWriter
-  #pass: Iterator<undefined> | undefined
-  #passAt = Infinity
+  #currentPass: Iterator<undefined> | undefined
+  #nextPassAt = Infinity
   /** The number of passes since the last change. It rotates the responsibility for each key among the peers. */
-  #passes = 0
+  #passCount = 0
   /** Keys whose record in the local log may have been superseded. Bounded by the size of that log. */
-  readonly #replaced = new Map<string, Table>()
-  #replacedAt = Infinity
+  readonly #replacedKeys = new Map<string, Table>()
+  #checkReplacedAt = Infinity
   /** The result of {@link LogCopies.mustKeepRecords} and the current time, both as of the latest tick. */
-  #isKeeping = false
+  #areRecordsKept = false
   #now = 0
 
   constructor(store: TableStore, memberList: MemberList, localLog: LocalLogWriter) {
@@ -55,7 +55,7 @@ export class LogCopies {
   }
 
   get nextWake(): number {
-    return Math.min(this.#pass === undefined ? this.#passAt : -Infinity, this.#replacedAt)
+    return Math.min(this.#currentPass === undefined ? this.#nextPassAt : -Infinity, this.#checkReplacedAt)
   }
 
   /**
@@ -79,50 +79,50 @@ export class LogCopies {
   /** Schedules a pass, because the membership changed or entries arrived outside of any log. */
   schedulePass(now: number): void {
     if (this.#store.isEmpty) return
-    if (this.#passAt === Infinity && this.#pass === undefined) this.#passes = 0
-    this.#passAt = Math.min(this.#passAt, now + settleMs)
+    if (this.#nextPassAt === Infinity && this.#currentPass === undefined) this.#passCount = 0
+    this.#nextPassAt = Math.min(this.#nextPassAt, now + settleMs)
   }
 
   /** Makes all copies immediately, because a 1.1.0 peer is about to get the log list or this peer is leaving. */
   copyAll(now: number): void {
     this.keepForJoinerUntil = now + joinerRetentionMs
-    const live = this.#live()
+    const live = this.#getLiveMembers()
     for (const table of this.#store.all())
       for (const row of table.rows()) this.#reconcileRow(table, row, live, 'copy', now)
   }
 
   /** Called when a new write to a key has been merged. */
-  merged(table: Table, row: number, now: number): void {
+  onWriteMerged(table: Table, row: number, now: number): void {
     const { log } = this.#memberList.self
-    if (log?.tableRecordBytes === 0 || !this.#isKeeping) return
+    if (log?.tableRecordBytes === 0 || !this.#areRecordsKept) return
     const storedKey = table.prefix + table.keyAt(row)
     if (log?.get(storedKey, now) === undefined) return
-    this.#replaced.set(storedKey, table)
-    this.#replacedAt = Math.min(this.#replacedAt, now + settleMs)
+    this.#replacedKeys.set(storedKey, table)
+    this.#checkReplacedAt = Math.min(this.#checkReplacedAt, now + settleMs)
   }
 
   tick(now: number, isKeeping: boolean): void {
-    this.#isKeeping = isKeeping
-    if (now >= this.#replacedAt) {
-      const live = this.#live()
-      for (const [storedKey, table] of this.#replaced) {
+    this.#areRecordsKept = isKeeping
+    if (now >= this.#checkReplacedAt) {
+      const live = this.#getLiveMembers()
+      for (const [storedKey, table] of this.#replacedKeys) {
         const row = table.find(storedKey.slice(table.prefix.length))
         if (row >= 0 && !this.#reconcileRow(table, row, live, 'check', now)) this.schedulePass(now)
       }
-      this.#replaced.clear()
-      this.#replacedAt = Infinity
+      this.#replacedKeys.clear()
+      this.#checkReplacedAt = Infinity
     }
-    if (this.#pass === undefined && now >= this.#passAt) {
-      this.#passAt = Infinity
-      if (isKeeping) this.#pass = this.#walk()
+    if (this.#currentPass === undefined && now >= this.#nextPassAt) {
+      this.#nextPassAt = Infinity
+      if (isKeeping) this.#currentPass = this.#runPass()
     }
     this.#now = now
-    if (this.#pass?.next().done === true) this.#pass = undefined
+    if (this.#currentPass?.next().done === true) this.#currentPass = undefined
   }
 
   /** Examines all entries, spreading the work over several ticks. */
-  *#walk(): Generator<undefined> {
-    const passNumber = this.#passes++
+  *#runPass(): Generator<undefined> {
+    const passNumber = this.#passCount++
     let left = 0
     let isDone = true
     let [live, copiers, areNeeded] = [[] as Member[], [] as Member[], false]
@@ -140,15 +140,15 @@ export class LogCopies {
         ;[live, copiers, areNeeded] = this.#getMemberSets()
       }
     }
-    if (!isDone) this.#passAt = Math.min(this.#passAt, this.#now + passIntervalMs)
+    if (!isDone) this.#nextPassAt = Math.min(this.#nextPassAt, this.#now + passIntervalMs)
   }
 
   #getMemberSets(): [live: Member[], copiers: Member[], areNeeded: boolean] {
-    const live = this.#live()
+    const live = this.#getLiveMembers()
     return [live, live.filter((member) => !readsOnlyLogs(member)), this.areNeeded]
   }
 
-  #live(): Member[] {
+  #getLiveMembers(): Member[] {
     return this.#memberList
       .members()
       .filter(({ isLive }) => isLive)

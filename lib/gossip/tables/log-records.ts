@@ -16,7 +16,7 @@ export class LogRecords {
    * Caches the `Author` of each log. A signed log is keyed by its signature, because the local log object outlives an
    * incarnation.
    */
-  readonly #owners = new WeakMap<KeyLog | LogSignature, Author>()
+  readonly #authorsByLog = new WeakMap<KeyLog | LogSignature, Author>()
 
   constructor(store: TableStore, isSigned: boolean) {
     this.#store = store
@@ -57,10 +57,10 @@ export class LogRecords {
 
   #getAuthor(log: KeyLog): Author {
     const { name, signature } = log
-    let owner = this.#owners.get(signature ?? log)
+    let owner = this.#authorsByLog.get(signature ?? log)
     if (owner === undefined) {
       owner = new Author(name, name, signature && encodeCredential(signature))
-      this.#owners.set(signature ?? log, owner)
+      this.#authorsByLog.set(signature ?? log, owner)
     }
     return owner
   }

@@ -4,12 +4,12 @@ import { Reader, Writer } from '../wire/bytes.js'
 import type { Header } from '../wire/message.js'
 import type { Outbox } from '../replication/outbox.js'
 import { dropOldest } from '../../common/pure/bounded.js'
-import { endsStep, type Steps } from '../../common/pure/slices.js'
+import { shouldYieldAfterRow, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { startStep, firstRoundBytes, PartReceiver, PartSender, Scope, Step } from './steps.js'
+import { startRepairMessage, firstRoundBytes, RepairBatchReceiver, RepairBatchSender, Scope, Step } from './steps.js'
 import type { TableStore } from './store.js'
 import { EntryReader, type TableChecksums } from './stream.js'
-import { bucketCount, bucketOf, Buckets } from './checksums.js'
+import { bucketCount, bucketOf, BucketSet } from './checksums.js'
 import type { Table } from './table.js'
 import type { IdRequest } from './writer-ids.js'
 
@@ -19,7 +19,7 @@ const maxSourceTimeoutMs = 96_000
 /** The delay before retrying a source that was busy. */
 const busyRetryDelayMs = 100
 /** The maximum number of queued sources. A leaving source is always added, because it is waiting for confirmation. */
-const maxWaiting = 4
+const maxQueuedRepairs = 4
 const maxSilentSources = 64
 /** A repair requests its buckets in rounds of one window each. It starts with a few, since their size is unknown. */
 const firstRoundBuckets = 64
@@ -60,10 +60,10 @@ interface Repair {
   readonly options: RepairOptions
   readonly requestedAt: number
   number: number
-  receiver: PartReceiver
+  receiver: RepairBatchReceiver
   entries: EntryReader
   /** The buckets that remain for later rounds. */
-  rest: Buckets | undefined
+  rest: BucketSet | undefined
   /** Whether the local tables were empty when the repair started, in which case no fingerprints are worth listing. */
   readonly wasEmpty: boolean
   readonly window: PullWindow
@@ -100,31 +100,32 @@ export class TableRepairReceiver {
   /** The sources that have neither sent entries nor reported a matching checksum since they were asked. */
   readonly silentSources = new Set<string>()
   readonly #deps: TableRepairReceiverDeps
-  readonly #waiting = new Map<string, RepairOptions>()
+  readonly #queuedRepairs = new Map<string, RepairOptions>()
   /** The extended timeouts of sources whose latest repair was abandoned. See `onSourceLost` for how long each lasts. */
   readonly #extendedTimeouts = new Map<string, number>()
-  #current: Repair | undefined
-  #number: number
+  #currentRepair: Repair | undefined
+  #nextRepairNumber: number
   #pausedUntil = -Infinity
 
   /** `first` is the number of the first repair, which differs between incarnations. */
   constructor(deps: TableRepairReceiverDeps, first: number) {
     this.#deps = deps
-    this.#number = first
+    this.#nextRepairNumber = first
   }
 
   get isBusy(): boolean {
-    return this.#current !== undefined || this.#waiting.size > 0
+    return this.#currentRepair !== undefined || this.#queuedRepairs.size > 0
   }
 
   /** Whether a repair that started with empty tables is in flight. */
   get isFirstCopy(): boolean {
-    return this.#current?.wasEmpty === true
+    return this.#currentRepair?.wasEmpty === true
   }
 
   get nextWake(): number {
-    if (this.#current !== undefined) return this.#current.activeAt + this.#getTimeoutMs(this.#current.source)
-    return this.#waiting.size > 0 ? this.#pausedUntil : Infinity
+    if (this.#currentRepair !== undefined)
+      return this.#currentRepair.activeAt + this.#getTimeoutMs(this.#currentRepair.source)
+    return this.#queuedRepairs.size > 0 ? this.#pausedUntil : Infinity
   }
 
   #getTimeoutMs(source: string): number {
@@ -136,7 +137,7 @@ export class TableRepairReceiver {
    * may be broken, and while the repair is queued behind a backlog of broadcasts, which a new connection would skip.
    */
   isAwaitingResponse(source: string): boolean {
-    const repair = this.#current
+    const repair = this.#currentRepair
     return (
       repair?.source === source &&
       !this.#extendedTimeouts.has(source) &&
@@ -145,20 +146,20 @@ export class TableRepairReceiver {
   }
 
   /** Called when a broadcast arrives over a peer's connection. */
-  broadcastArrived(peer: string, bytes: number): void {
-    if (this.#current?.source === peer) this.#current.broadcastBytes += bytes
+  onBroadcast(peer: string, bytes: number): void {
+    if (this.#currentRepair?.source === peer) this.#currentRepair.broadcastBytes += bytes
   }
 
   /** Whether the repair in flight is from this source, and already covers a request with these options. */
   isCovered(source: string, { isDeep, isHandoff = false }: RepairOptions): boolean {
-    const options = this.#current?.source === source ? this.#current.options : undefined
+    const options = this.#currentRepair?.source === source ? this.#currentRepair.options : undefined
     return options !== undefined && (options.isDeep || !isDeep) && (options.isHandoff === true || !isHandoff)
   }
 
   enqueue(source: string, options: RepairOptions): void {
-    const before = this.#waiting.get(source)
-    if (before === undefined && options.isHandoff !== true && this.#waiting.size >= maxWaiting) return
-    this.#waiting.set(source, {
+    const before = this.#queuedRepairs.get(source)
+    if (before === undefined && options.isHandoff !== true && this.#queuedRepairs.size >= maxQueuedRepairs) return
+    this.#queuedRepairs.set(source, {
       isDeep: options.isDeep || before?.isDeep === true,
       bypassesLogs: options.bypassesLogs === true || before?.bypassesLogs === true,
       isOffered: options.isOffered === true && before?.isOffered !== false,
@@ -175,29 +176,29 @@ export class TableRepairReceiver {
   onSourceLost(source: string, { hasLeft }: { hasLeft: boolean }): void {
     if (hasLeft) dropOldest(this.#extendedTimeouts, maxSilentSources)
     else this.#extendedTimeouts.delete(source)
-    this.#waiting.delete(source)
-    if (this.#current?.source === source) this.#current = undefined
+    this.#queuedRepairs.delete(source)
+    if (this.#currentRepair?.source === source) this.#currentRepair = undefined
   }
 
   /** Drops all repairs, because this peer is leaving. */
   clear(): void {
-    this.#waiting.clear()
-    this.#current = undefined
+    this.#queuedRepairs.clear()
+    this.#currentRepair = undefined
   }
 
   tick(now: number): void {
-    if (this.#current?.isListing === true) this.#current.activeAt = now
+    if (this.#currentRepair?.isListing === true) this.#currentRepair.activeAt = now
     if (now < this.nextWake) return
-    const silent = this.#current?.source
+    const silent = this.#currentRepair?.source
     if (silent !== undefined)
       this.#extendedTimeouts.set(silent, Math.min(maxSourceTimeoutMs, 2 * this.#getTimeoutMs(silent)))
-    this.#current = undefined
-    const waiting = [...this.#waiting]
+    this.#currentRepair = undefined
+    const waiting = [...this.#queuedRepairs]
     const next = waiting.find(([, { isHandoff }]) => isHandoff) ?? waiting[0]
     if (next === undefined) return
     const [source, options] = next
     const { store, outbox } = this.#deps
-    this.#waiting.delete(source)
+    this.#queuedRepairs.delete(source)
     const window = new PullWindow(firstRoundBytes)
     const repair = {
       source,
@@ -212,11 +213,11 @@ export class TableRepairReceiver {
       wasEmpty: store.isEmpty,
       ...this.#createRound(source),
     }
-    this.#current = repair
+    this.#currentRepair = repair
     this.silentSources.add(source)
     dropOldest(this.silentSources, maxSilentSources)
-    if (store.isEmpty) return this.#request(repair, new Buckets(new Uint8Array(bucketCount / 8).fill(0xff)))
-    const writer = startStep(outbox, Step.groups, repair.number)
+    if (store.isEmpty) return this.#requestBuckets(repair, new BucketSet(new Uint8Array(bucketCount / 8).fill(0xff)))
+    const writer = startRepairMessage(outbox, Step.groups, repair.number)
     store.checksums.writeGroups(writer, options.isDeep)
     outbox.stream('repair', source, [writer.take()])
   }
@@ -224,8 +225,8 @@ export class TableRepairReceiver {
   #createRound(source: string): Pick<Repair, 'number' | 'receiver' | 'entries' | 'rest' | 'bytes' | 'partCount'> {
     const entries = new EntryReader(this.#deps.store, this.#deps.isSigned ? source : undefined)
     return {
-      number: this.#number++,
-      receiver: new PartReceiver(maxBatchBytes),
+      number: this.#nextRepairNumber++,
+      receiver: new RepairBatchReceiver(maxBatchBytes),
       entries,
       rest: undefined,
       bytes: 0,
@@ -235,13 +236,13 @@ export class TableRepairReceiver {
 
   /** Handles a response from a source. */
   receive(source: Header, step: number, number: number, reader: Reader, now: number): void {
-    const repair = this.#current
+    const repair = this.#currentRepair
     if (repair?.source !== source.name || repair.number !== number || repair.isListing === true) return
     repair.activeAt = now
     repair.broadcastBytes = 0
     if (step === Step.buckets) {
       const buckets = this.#deps.store.checksums.compareBuckets(reader, repair.options.isDeep)
-      return buckets.isEmpty ? this.#finish(source, repair, now) : this.#request(repair, buckets)
+      return buckets.isEmpty ? this.#finish(source, repair, now) : this.#requestBuckets(repair, buckets)
     }
     repair.bytes += reader.left
     repair.partCount++
@@ -257,26 +258,26 @@ export class TableRepairReceiver {
     const hasAll = repair.wasEmpty && repair.entries.checksums.deep === this.#deps.store.checksums.deep
     if (rest === undefined || hasAll) return this.#finish(source, repair, now)
     repair.roundBuckets = getNextRoundBuckets(repair, now)
-    this.#request(Object.assign(repair, this.#createRound(repair.source)), rest)
+    this.#requestBuckets(Object.assign(repair, this.#createRound(repair.source)), rest)
   }
 
   #retry({ source, options }: Repair, at: number): void {
-    this.#current = undefined
+    this.#currentRepair = undefined
     this.#pausedUntil = at
-    const waiting = this.#waiting.get(source)
-    this.#waiting.set(source, options)
+    const waiting = this.#queuedRepairs.get(source)
+    this.#queuedRepairs.set(source, options)
     if (waiting !== undefined) this.enqueue(source, waiting)
   }
 
   #finish(source: Header, { options, requestedAt, entries }: Repair, now: number): void {
-    this.#current = undefined
+    this.#currentRepair = undefined
     this.#extendedTimeouts.delete(source.name)
     this.silentSources.delete(source.name)
     this.#deps.onFinished(source, { options, requestedAt, checksums: entries.checksums }, now)
   }
 
   /** Sends the fingerprints of the local entries, for as many of these buckets as fit in one request. */
-  #request(repair: Repair, wanted: Buckets): void {
+  #requestBuckets(repair: Repair, wanted: BucketSet): void {
     const { store } = this.#deps
     let rows = 0
     for (const table of this.#getTablesToList(repair)) rows += table.rowCount
@@ -293,7 +294,7 @@ export class TableRepairReceiver {
     return wasEmpty ? [] : this.#deps.store.all()
   }
 
-  *#sendFingerprints(repair: Repair, buckets: Buckets): Steps {
+  *#sendFingerprints(repair: Repair, buckets: BucketSet): Steps {
     const { outbox } = this.#deps
     const writer = new Writer()
     writer.raw(buckets.bits)
@@ -305,18 +306,18 @@ export class TableRepairReceiver {
           writer.u32(keyHash >>> 0)
           writer.u32(table.fingerprintAt(row) >>> 0)
         }
-        if (endsStep(row)) yield
+        if (shouldYieldAfterRow(row)) yield
       }
       yield
     }
     repair.isListing = false
-    if (this.#current !== repair) return
-    const sender = new PartSender(outbox, repair.source, Step.held, repair.number)
+    if (this.#currentRepair !== repair) return
+    const sender = new RepairBatchSender(outbox, repair.source, Step.held, repair.number)
     for (sender.start(writer.detach()); !sender.isIdle;) sender.send()
   }
 }
 
-function chooseScope({ options, wasEmpty, rest }: Repair, buckets: Buckets): number {
+function chooseScope({ options, wasEmpty, rest }: Repair, buckets: BucketSet): number {
   if (!options.isDeep && options.bypassesLogs !== true) return Scope.outsideLogs
   // An empty receiver requests a subset of the buckets only if the source supports the `pulls` extension.
   const isFirstOfSeveral = wasEmpty && rest !== undefined && buckets.has(0)

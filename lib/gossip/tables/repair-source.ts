@@ -2,16 +2,24 @@ import { Reader, Writer } from '../wire/bytes.js'
 import type { Outbox } from '../replication/outbox.js'
 import { Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { Fingerprints } from './fingerprints.js'
-import { startStep, firstRoundBytes, maxPartBytes, PartReceiver, PartSender, Scope, Step } from './steps.js'
+import { FingerprintSet } from './fingerprints.js'
+import {
+  startRepairMessage,
+  firstRoundBytes,
+  maxPartBytes,
+  RepairBatchReceiver,
+  RepairBatchSender,
+  Scope,
+  Step,
+} from './steps.js'
 import type { TableStore } from './store.js'
 import { EntryWriter, type RowPredicate } from './stream.js'
-import { bucketCount, Buckets } from './checksums.js'
+import { bucketCount, BucketSet } from './checksums.js'
 
 /** The maximum accepted size of a fingerprint list. */
 const maxFingerprintListBytes = 16 << 20
 /** A repair that makes no progress for this long is assumed to have lost its receiver. */
-const staleMs = 30_000
+const repairIdleTimeoutMs = 30_000
 /** Scanning this many rows, or sending this many bytes, is one step of a slice. */
 const rowsPerStep = 8
 const bytesPerStep = 128
@@ -19,8 +27,8 @@ const bytesPerStep = 128
 interface Repair {
   readonly peer: string
   readonly number: number
-  readonly request: PartReceiver
-  readonly sender: PartSender
+  readonly request: RepairBatchReceiver
+  readonly sender: RepairBatchSender
   /** Set once the request has been read. */
   entries: EntryWriter | undefined
   backlogBytes: number
@@ -58,7 +66,7 @@ export class TableRepairSource {
   }
 
   onGroups(peer: string, number: number, reader: Reader): void {
-    const writer = startStep(this.#outbox, Step.buckets, number)
+    const writer = startRepairMessage(this.#outbox, Step.buckets, number)
     this.#store.checksums.writeDifferingBuckets(reader, writer)
     this.#outbox.stream('repair', peer, [writer.take()])
   }
@@ -71,20 +79,23 @@ export class TableRepairSource {
     this.#now = repair.activeAt = now
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
-    const buckets = new Buckets(request.source.slice(at, request.at))
+    const buckets = new BucketSet(request.source.slice(at, request.at))
     const scope = request.u8()
     const { valueBytes, deletionBytes } = this.#store.stats
     if (scope === Scope.all && valueBytes + deletionBytes <= firstRoundBytes) buckets.bits.fill(0xff)
     const bypassesLogs = scope === Scope.buckets || scope === Scope.all
     const pairs = new Reader(request.source, request.at, request.end)
-    this.#slices.add(this.#read(repair, buckets, new Fingerprints(pairs, this.#store.hashSeed), bypassesLogs))
+    this.#slices.add(
+      this.#processRequest(repair, buckets, new FingerprintSet(pairs, this.#store.hashSeed), bypassesLogs),
+    )
   }
 
   #start(peer: string, number: number, now: number): Repair | undefined {
-    for (const [name, { activeAt }] of this.#repairs) if (name === peer || now > activeAt + staleMs) this.stop(name)
+    for (const [name, { activeAt }] of this.#repairs)
+      if (name === peer || now > activeAt + repairIdleTimeoutMs) this.stop(name)
     if (this.#repairs.size >= thresholds.maxTransfers) return void crossings.maxTransfers++
-    const sender = new PartSender(this.#outbox, peer, Step.entries, number)
-    const request = new PartReceiver(maxFingerprintListBytes)
+    const sender = new RepairBatchSender(this.#outbox, peer, Step.entries, number)
+    const request = new RepairBatchReceiver(maxFingerprintListBytes)
     const repair = {
       peer,
       number,
@@ -99,7 +110,7 @@ export class TableRepairSource {
     return repair
   }
 
-  *#read(repair: Repair, buckets: Buckets, held: Fingerprints, bypassesLogs: boolean): Steps {
+  *#processRequest(repair: Repair, buckets: BucketSet, held: FingerprintSet, bypassesLogs: boolean): Steps {
     yield* held.read()
     repair.entries = new EntryWriter(
       this.#store,
@@ -153,7 +164,8 @@ export class TableRepairSource {
   /** Aborts a repair, by default the one in progress. The receiver retries if it still needs the entries. */
   abort(peer: string, number = this.#repairs.get(peer)?.number): void {
     this.stop(peer)
-    if (number !== undefined) this.#outbox.stream('repair', peer, [startStep(this.#outbox, Step.busy, number).take()])
+    if (number !== undefined)
+      this.#outbox.stream('repair', peer, [startRepairMessage(this.#outbox, Step.busy, number).take()])
   }
 
   stop(peer: string): void {

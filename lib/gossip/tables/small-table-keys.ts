@@ -66,10 +66,10 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
 
   /** The row of a key, or -1. */
   find(key: string): number {
-    return key.length > maxWireKeyBytes ? -1 : this.#find(encoded, 0, encode(key), encodedHash)
+    return key.length > maxWireKeyBytes ? -1 : this.#findRow(encodedKeyBuffer, 0, encodeKey(key), encodedHash)
   }
 
-  #find(source: BorrowedBytes, start: number, end: number, hash: number): number {
+  #findRow(source: BorrowedBytes, start: number, end: number, hash: number): number {
     const { hashes } = this.#pool
     const last = this.firstRow + this.rowCount
     for (let row = hashes.indexOf(hash, this.firstRow, last); row >= 0; row = hashes.indexOf(hash, row + 1, last)) {
@@ -83,13 +83,13 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
   }
 
   add(key: string): number {
-    return this.addBytes(encoded, 0, encode(key))
+    return this.addBytes(encodedKeyBuffer, 0, encodeKey(key))
   }
 
   /** Finds or adds a key, and returns its row. Returns -1 if the table's range is full. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
     const hash = hashOf(source, start, end)
-    const found = this.#find(source, start, end, hash)
+    const found = this.#findRow(source, start, end, hash)
     if (found >= 0) return found
     const pool = this.#pool
     const row = this.firstRow + this.rowCount
@@ -171,17 +171,17 @@ function hashOf(source: BorrowedBytes, start: number, end: number): number {
 }
 
 // Caches the latest encoded key, because most callers read a key and then change it.
-const encoded = new Uint8Array(3 * maxWireKeyBytes)
+const encodedKeyBuffer = new Uint8Array(3 * maxWireKeyBytes)
 let encodedKey = ''
 let encodedEnd = 0
-let encodedHash = hashOf(encoded, 0, 0)
+let encodedHash = hashOf(encodedKeyBuffer, 0, 0)
 
 /** Encodes a key into `encoded`, and returns its length in bytes. */
-function encode(key: string): number {
+function encodeKey(key: string): number {
   if (key === encodedKey) return encodedEnd
   encodedKey = key
-  encodedEnd = writeText(key, encoded, 0)
-  encodedHash = hashOf(encoded, 0, encodedEnd)
+  encodedEnd = writeText(key, encodedKeyBuffer, 0)
+  encodedHash = hashOf(encodedKeyBuffer, 0, encodedEnd)
   return encodedEnd
 }
 

@@ -45,7 +45,7 @@ export const firstRoundBytes = 64 << 10
 export const maxPartBytes = 60 << 10
 
 /** Starts a message. Take its bytes from the writer before starting the next one. */
-export function startStep(outbox: Outbox, step: Step, number: number): Writer {
+export function startRepairMessage(outbox: Outbox, step: Step, number: number): Writer {
   const writer = outbox.startMessage(Message.table)
   writer.u8(step)
   writer.varint(number)
@@ -53,19 +53,19 @@ export function startStep(outbox: Outbox, step: Step, number: number): Writer {
 }
 
 /** Sends batches of any size in numbered parts. */
-export class PartSender {
+export class RepairBatchSender {
   readonly #outbox: Outbox
   readonly #to: string
   readonly #step: Step
-  readonly #number: number
-  #count = 0
+  readonly #repairNumber: number
+  #nextPartNumber = 0
   #batch: Uint8Array | undefined
 
   constructor(outbox: Outbox, to: string, step: Step, number: number) {
     this.#outbox = outbox
     this.#to = to
     this.#step = step
-    this.#number = number
+    this.#repairNumber = number
   }
 
   /** Whether the last batch has been sent. */
@@ -82,8 +82,8 @@ export class PartSender {
     const batch = this.#batch as Uint8Array
     const part = batch.subarray(0, maxPartBytes)
     this.#batch = batch.length > maxPartBytes ? batch.subarray(maxPartBytes) : undefined
-    const writer = startStep(this.#outbox, this.#step, this.#number)
-    writer.varint(this.#count++)
+    const writer = startRepairMessage(this.#outbox, this.#step, this.#repairNumber)
+    writer.varint(this.#nextPartNumber++)
     writer.u8(this.isIdle ? 0 : 1)
     this.#outbox.stream('repair', this.#to, [writer.take(), part])
     return part.length
@@ -91,9 +91,9 @@ export class PartSender {
 }
 
 /** Reassembles parts into batches. */
-export class PartReceiver {
+export class RepairBatchReceiver {
   readonly #maxBytes: number
-  #count = 0
+  #nextPartNumber = 0
   #buffer: Writer | undefined
 
   constructor(maxBytes: number) {
@@ -102,7 +102,7 @@ export class PartReceiver {
 
   /** Returns a batch once it is complete, or `lost` if a part is missing because the connection was replaced. */
   receive(reader: Reader): Reader | 'lost' | undefined {
-    if (reader.varint() !== this.#count++) return 'lost'
+    if (reader.varint() !== this.#nextPartNumber++) return 'lost'
     const isLast = reader.u8() === 0
     if (isLast && this.#buffer === undefined) return reader
     this.#buffer ??= new Writer()

@@ -5,7 +5,7 @@ import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
 import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
 import { hash32, updateChecksum } from '../../common/pure/hash.js'
-import { chargeSteps, endsStep, type Steps } from '../../common/pure/slices.js'
+import { chargeSteps, shouldYieldAfterRow, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { KeyIndex } from '../state/key-index.js'
 import { iterateRows } from '../state/row-remap.js'
@@ -231,7 +231,7 @@ export class Table implements TimerOwner {
 
   /** Stores a write unless its key has a later one. Returns whether it did. */
   merge(given: Write, now: number): boolean {
-    if (given.deadline <= now && this.#stateOf(given) === State.value) {
+    if (given.deadline <= now && this.#getStateOfWrite(given) === State.value) {
       return !this.#treatsDeletionsAsValues && this.#merge(this.#toExpiryDeletion(given))
     }
     return this.#merge(given)
@@ -242,14 +242,14 @@ export class Table implements TimerOwner {
     const row = this.#addKey(write)
     let former: RecordRange | undefined
     if (this.index.size > size) {
-      this.#put(row, write, mixSigned(updateChecksum(this.#seed, write.key, write.keyStart, write.keyEnd)))
+      this.#storeInRow(row, write, mixSigned(updateChecksum(this.#seed, write.key, write.keyStart, write.keyEnd)))
     } else {
       const current = this.#getComparableWrite(row)
       const order = compareWrites(write, current)
-      if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replace(row, write)
+      if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replaceRow(row, write)
       if (order <= 0) return false
       if (this.stateAt(row) === State.value) former = current
-      this.#replace(row, write)
+      this.#replaceRow(row, write)
     }
     this.changes++
     this.#deps.changed(this, row, former)
@@ -261,7 +261,9 @@ export class Table implements TimerOwner {
     const row = this.index.addBytes(key, keyStart, keyEnd)
     if (row >= 0) return row
     const { size } = this.index
-    this.#move(size < thresholds.maxSmallTableKeys ? Math.min(thresholds.maxSmallTableKeys, 2 * size || 1) : Infinity)
+    this.#relocateRows(
+      size < thresholds.maxSmallTableKeys ? Math.min(thresholds.maxSmallTableKeys, 2 * size || 1) : Infinity,
+    )
     return this.index.addBytes(key, keyStart, keyEnd)
   }
 
@@ -276,7 +278,7 @@ export class Table implements TimerOwner {
     }
   }
 
-  #stateOf({ source, start, isExpiry }: Write): State {
+  #getStateOfWrite({ source, start, isExpiry }: Write): State {
     if ((readFlags(source, start) & RecordFlag.deleted) === 0 || this.#treatsDeletionsAsValues) return State.value
     return isExpiry ? State.expired : State.deleted
   }
@@ -289,19 +291,19 @@ export class Table implements TimerOwner {
     return { ...write, source, start: 0, end: source.length, proof: undefined, deadline, isExpiry }
   }
 
-  #replace(row: number, write: Write): void {
+  #replaceRow(row: number, write: Write): void {
     // The author is retained first. Releasing its only entry would free its number, and `#put` would assign another.
     const author = this.#deps.authors.retain(write.author)
-    this.#release(row)
-    this.#put(row, write, this.keyHashAt(row))
+    this.#releaseRow(row)
+    this.#storeInRow(row, write, this.keyHashAt(row))
     this.#deps.authors.release(author)
   }
 
   /** Fills an empty row. */
-  #put(row: number, write: Write, keyHash: number): void {
+  #storeInRow(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
     const { authors, expiry, isSigned, checksums, bytes } = this.#deps
-    const state = this.#stateOf(write)
+    const state = this.#getStateOfWrite(write)
     const fingerprint = mixSigned((hashTimestamp(source, start, keyHash) ^ write.author.hash) + end - start)
     const cells = this.#columns.cells
     cells.set(cell.count * row + cell.kind, 4 * authors.retain(write.author) + state)
@@ -311,7 +313,7 @@ export class Table implements TimerOwner {
     bytes[state] += entryOverheadBytes + write.keyEnd - write.keyStart + end - start
     if (state === State.value) this.size++
     if (isSigned) {
-      const stored = withProof(source, start, end, proof)
+      const stored = appendProof(source, start, end, proof)
       this.#columns.heap.put(row, stored, 0, stored.length)
     } else this.#columns.heap.put(row, source, start, end)
     if (deadline !== Infinity) {
@@ -326,7 +328,7 @@ export class Table implements TimerOwner {
     this.#nextSweepAt = Math.min(this.#nextSweepAt, deadline)
   }
 
-  #release(row: number): void {
+  #releaseRow(row: number): void {
     const state = this.stateAt(row)
     this.#deps.checksums.update(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
     this.#deps.bytes[state] -= this.bytesAt(row)
@@ -347,7 +349,7 @@ export class Table implements TimerOwner {
   /** Reassigns all writes from `former` to `author`. Used for writes that the peer made before it had a name. */
   reassign(former: Author, author: Author): void {
     for (const row of this.rows()) {
-      if (this.authorAt(row) === former) this.#replace(row, { ...this.#toWrite(row), author })
+      if (this.authorAt(row) === former) this.#replaceRow(row, { ...this.#toWrite(row), author })
     }
   }
 
@@ -355,7 +357,7 @@ export class Table implements TimerOwner {
   extendDeadline(write: Write, deadline: number): void {
     const row = this.find(decodeText(write.key, write.keyStart, write.keyEnd))
     if (row < 0 || this.deadlineAt(row) >= deadline || compareWrites(write, this.#getComparableWrite(row)) !== 0) return
-    this.#replace(row, { ...write, deadline })
+    this.#replaceRow(row, { ...write, deadline })
     if (this.stateAt(row) !== State.value) this.#deps.changed(this, row, undefined)
   }
 
@@ -364,7 +366,7 @@ export class Table implements TimerOwner {
     this.changes++
     if (this.#treatsDeletionsAsValues) return this.#remove(row)
     const former = this.#getComparableWrite(row)
-    this.#replace(row, this.#toExpiryDeletion(this.#toWrite(row)))
+    this.#replaceRow(row, this.#toExpiryDeletion(this.#toWrite(row)))
     this.#deps.changed(this, row, former)
   }
 
@@ -376,7 +378,7 @@ export class Table implements TimerOwner {
       const isRemoved = isDeletion && (this.deadlineAt(row) <= now || shouldRemove(row))
       if (isRemoved) this.#remove(row)
       else if (isDeletion) this.#scheduleSweep(this.deadlineAt(row))
-      if (isRemoved || endsStep(row)) yield
+      if (isRemoved || shouldYieldAfterRow(row)) yield
     }
     this.sweepAt = this.#nextSweepAt
     // Queue the shrink behind the index compaction, which is waiting for a slice and must run first.
@@ -385,7 +387,7 @@ export class Table implements TimerOwner {
 
   #remove(row: number): void {
     this.timestampFloor = Math.max(this.timestampFloor, this.timestampAt(row))
-    this.#release(row)
+    this.#releaseRow(row)
     this.index.delete(row)
     checkAfterChange(this)
   }
@@ -394,11 +396,11 @@ export class Table implements TimerOwner {
 
   /** Moves a small table from an old pool to the current one. */
   moveToCurrentPool(): void {
-    if (this.index instanceof SmallTableKeys && this.#columns !== this.#deps.pool) this.#move(this.index.size)
+    if (this.index instanceof SmallTableKeys && this.#columns !== this.#deps.pool) this.#relocateRows(this.index.size)
   }
 
   #shrink(): void {
-    if (this.#shouldShrink && !(this.index as KeyIndex).isCompacting) this.#move(this.index.size)
+    if (this.#shouldShrink && !(this.index as KeyIndex).isCompacting) this.#relocateRows(this.index.size)
   }
 
   /** Whether the table should return to the small form. The margin keeps it from switching forms on every sweep. */
@@ -407,7 +409,7 @@ export class Table implements TimerOwner {
   }
 
   /** Moves all rows to a new pool range with room for `capacity` keys, or to the large form if that is Infinity. */
-  #move(capacity: number): void {
+  #relocateRows(capacity: number): void {
     const { pool, isSigned, hashSeed, expiry } = this.#deps
     const isSmall = capacity !== Infinity
     const columns = isSmall ? pool : new RowColumns(isSigned)
@@ -443,7 +445,7 @@ export function createWrite(key: Uint8Array, source: Uint8Array, author: Author,
 }
 
 /** Encodes a record the way signed tables store it. The result is valid until the next call. */
-function withProof(source: Uint8Array, start: number, end: number, proof: Uint8Array | undefined): BorrowedBytes {
+function appendProof(source: Uint8Array, start: number, end: number, proof: Uint8Array | undefined): BorrowedBytes {
   const length = (proof?.length ?? 0) + trailerLengthBytes
   scratch.raw(source, start, end)
   if (proof !== undefined) scratch.raw(proof)

@@ -27,14 +27,14 @@ export class WriterIds {
   /** Whether this process has created an ID before it had joined. */
   hasCreatedBeforeJoin = false
   readonly #random: Random
-  #current: string | undefined
+  #currentId: string | undefined
   /** The ID that this process has created, until it is retired. It is reused after `stop()` and `start()`. */
-  #created: string | undefined
+  #createdId: string | undefined
   /**
    * The spare IDs. The most recent is used first, so that rarely used counters have shares under as few IDs as
    * possible.
    */
-  readonly #spares: string[] = []
+  readonly #spareIds: string[] = []
   #hasJoined = false
 
   constructor(random: Random) {
@@ -42,36 +42,36 @@ export class WriterIds {
   }
 
   /** Returns the ID for an increment, and chooses it on first use. */
-  use(): string {
-    return (this.#current ??= (this.#hasJoined ? this.#spares.pop() : undefined) ?? this.#create())
+  getOrAssignId(): string {
+    return (this.#currentId ??= (this.#hasJoined ? this.#spareIds.pop() : undefined) ?? this.#create())
   }
 
   #create(): string {
     const part = (): string => this.#random.below(2 ** 32).toString(36)
     this.hasCreatedBeforeJoin ||= !this.#hasJoined
-    return (this.#created ??= part() + part())
+    return (this.#createdId ??= part() + part())
   }
 
   get all(): string[] {
-    const created = this.#created === this.#current ? undefined : this.#created
-    return this.#spares.concat(this.#current ?? [], created ?? [])
+    const created = this.#createdId === this.#currentId ? undefined : this.#createdId
+    return this.#spareIds.concat(this.#currentId ?? [], created ?? [])
   }
 
   get spareCount(): number {
-    return this.#spares.length
+    return this.#spareIds.length
   }
 
   /** Whether the peer would have to create an ID, or keep one that it created before joining. */
   get needsId(): boolean {
-    return this.spareCount === 0 && (!this.#hasJoined || this.#current === undefined)
+    return this.spareCount === 0 && (!this.#hasJoined || this.#currentId === undefined)
   }
 
   /**
    * Switches to a spare ID, if there is one. Before the join, the peer may not know that the ID's shares have been
    * deleted, and an increment would bring them back.
    */
-  joined(): void {
-    if (!this.#hasJoined) this.#current = this.#spares.pop() ?? this.#current
+  onJoined(): void {
+    if (!this.#hasJoined) this.#currentId = this.#spareIds.pop() ?? this.#currentId
     this.#hasJoined = true
   }
 
@@ -81,30 +81,31 @@ export class WriterIds {
    * one to every counter.
    */
   retire(): void {
-    const retired = this.#hasJoined ? this.#current : undefined
+    const retired = this.#hasJoined ? this.#currentId : undefined
     this.#hasJoined = false
     if (retired === undefined) return
-    this.#current = undefined
-    if (retired === this.#created) this.#created = undefined
+    this.#currentId = undefined
+    if (retired === this.#createdId) this.#createdId = undefined
     this.addSpares([retired])
   }
 
   /** Accepts a requested ID. If it arrives after the join, it replaces the ID that was created in the meantime. */
   inherit(id: string): void {
-    if (this.#spares.includes(id)) return
-    if (this.#hasJoined) this.#current = id
+    if (this.#spareIds.includes(id)) return
+    if (this.#hasJoined) this.#currentId = id
     else this.addSpares([id])
   }
 
   addSpares(ids: readonly string[]): void {
     for (const id of ids) {
-      if (this.#spares.length < maxSpareIds && id !== this.#current && !this.#spares.includes(id)) this.#spares.push(id)
+      if (this.#spareIds.length < maxSpareIds && id !== this.#currentId && !this.#spareIds.includes(id))
+        this.#spareIds.push(id)
     }
   }
 
   /** Removes and returns up to `count` spares. */
   takeSpares(count: number): string[] {
-    return this.#spares.splice(Math.max(0, this.#spares.length - count))
+    return this.#spareIds.splice(Math.max(0, this.#spareIds.length - count))
   }
 }
 

@@ -8,7 +8,7 @@
  */
 
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
-import { type BorrowedBytes, Lender } from '../../common/pure/borrowed.js'
+import { type BorrowedBytes, ScratchMemoryLender } from '../../common/pure/borrowed.js'
 import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
@@ -61,7 +61,7 @@ function isSurrogatePair(text: string, i: number, code: number): boolean {
 export class Writer {
   #bytes: Uint8Array
   #length = 0
-  #lender: Lender | undefined
+  #lender: ScratchMemoryLender | undefined
 
   constructor(initialBytes = 256) {
     this.#bytes = new Uint8Array(initialBytes)
@@ -189,7 +189,7 @@ export class Writer {
       this.#bytes = new Uint8Array(thresholds.maxReusedBufferBytes)
     }
     this.#length = 0
-    return (this.#lender ??= new Lender()).lend(lent)
+    return (this.#lender ??= new ScratchMemoryLender()).lend(lent)
   }
 
   /** Returns the bytes without copying them, and resets the writer to a new, empty buffer. */
@@ -298,7 +298,7 @@ export class Reader {
 
   varint(): number {
     const first = this.at < this.end ? (this.source[this.at] as number) : 0x80
-    if (first >= 0x80) return this.#longVarint()
+    if (first >= 0x80) return this.#readLongVarint()
     this.at++
     return first
   }
@@ -306,7 +306,7 @@ export class Reader {
   /**
    * Reads a multi-byte varint. This is separate from the one-byte fast path because it uses floating-point arithmetic.
    */
-  #longVarint(): number {
+  #readLongVarint(): number {
     const bytes = this.source
     let at = this.at
     let n = 0

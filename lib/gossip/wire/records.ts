@@ -62,13 +62,13 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
  * Returns the placeholder to send instead of an entry that exceeds the receiver's limits, or undefined if the entry
  * fits.
  */
-export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | undefined {
+export function getOmissionForReceiver(entry: Entry, receiver: EntryLimits): Omission | undefined {
   const { keyPage, keyStart, keyEnd } = entry
   const keyBytesAtMost = keyPage === undefined ? 3 * entry.key.length : keyEnd - keyStart
   // Both sizes are upper bounds, because `entry.length` includes the proof, which doesn't count toward the limit.
   if (entry.length <= receiver.maxValueBytes && keyBytesAtMost <= receiver.maxKeyBytes) return undefined
   if (keyPage !== undefined) entry.key = decodeText(keyPage, keyStart, keyEnd)
-  if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpeningKey(entry.key))) return undefined
+  if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isInitialEntryKey(entry.key))) return undefined
   const value = viewValue(entry)
   return (
     findExceededLimit(entry.key, value.length, receiver) && createOmission(entry, value, 0, value.length, value.length)
@@ -201,13 +201,13 @@ export function getOmissionCause(
  * (which have an empty key).
  */
 function isEssential(kind: Kind, key: string): boolean {
-  return kind !== Kind.event && isOpeningKey(key)
+  return kind !== Kind.event && isInitialEntryKey(key)
 }
 
 /**
  * Whether a key is that of the metadata or the capabilities, which every log starts with. Users never see these keys.
  */
-export function isOpeningKey(key: string): boolean {
+export function isInitialEntryKey(key: string): boolean {
   return key.length <= capabilitiesKey.length && (key === '' || key === capabilitiesKey)
 }
 
@@ -228,11 +228,15 @@ export function writeOpening(
   atLeastOne: boolean,
 ): number {
   let to = from
-  if (to === 0 && (atLeastOne || fits(writer, metadata, end))) {
+  if (to === 0 && (atLeastOne || initialRecordFits(writer, metadata, end))) {
     writeOpeningRecord(writer, '', metadata)
     to = 1
   }
-  if (to === 1 && capabilities !== undefined && ((from === 1 && atLeastOne) || fits(writer, capabilities.bytes, end))) {
+  if (
+    to === 1 &&
+    capabilities !== undefined &&
+    ((from === 1 && atLeastOne) || initialRecordFits(writer, capabilities.bytes, end))
+  ) {
     writeOpeningRecord(writer, capabilitiesKey, capabilities.bytes)
     to = 2
   }
@@ -240,7 +244,7 @@ export function writeOpening(
   return to
 }
 
-function fits(writer: Writer, value: Uint8Array, end: number): boolean {
+function initialRecordFits(writer: Writer, value: Uint8Array, end: number): boolean {
   return writer.length + value.length + openingRecordBytes <= end
 }
 

@@ -4,7 +4,7 @@ import { preview } from './preview.js'
 import { activityKinds, type ActivityEntry, type ActivityKind, type ActivityQuery } from './protocol.js'
 
 const maxNameLength = 300
-const maxTextLength = 300
+const maxPreviewLength = 300
 /** Maximum number of entries sent per tick. If there are more, the client only gets the latest. */
 const maxEntriesPerTick = 200
 
@@ -15,7 +15,7 @@ export class ActivityStream {
   readonly #port: PeerPort
   readonly #listeners = new Set<Listener>()
   #unsubscribers: (() => void)[] = []
-  #id = 0
+  #lastEntryId = 0
   /** When the first listener was added, on the monotonic clock. */
   #startedAt = 0
 
@@ -25,7 +25,7 @@ export class ActivityStream {
 
   /** Adds a listener. Returns a function that removes it. */
   listen(listener: Listener): () => void {
-    if (this.#listeners.size === 0) this.#observe()
+    if (this.#listeners.size === 0) this.#subscribeToPeer()
     this.#listeners.add(listener)
     return () => {
       this.#listeners.delete(listener)
@@ -43,13 +43,13 @@ export class ActivityStream {
     }
   }
 
-  #observe(): void {
+  #subscribeToPeer(): void {
     const publish = this.#publish.bind(this)
     const port = this.#port
     const { peer } = port
     this.#startedAt = port.clock.now()
     const publishValue = (kind: ActivityKind, from: string, name: string, value: unknown): void => {
-      publish(kind, from, name, () => (value === undefined ? '' : preview(value, maxTextLength)))
+      publish(kind, from, name, () => (value === undefined ? '' : preview(value, maxPreviewLength)))
     }
     const expired = (from: string, key: string, value: unknown): void => publishValue('expired', from, key, value)
     const deleted = (from: string, key: string): void => publish('delete', from, key)
@@ -80,7 +80,7 @@ export class ActivityStream {
   #publish(kind: ActivityKind, peer: string, name: string, text: () => string = () => ''): void {
     if (this.#listeners.size === 0) return
     const at = this.#port.clock.wall()
-    const entry = new LazyActivityEntry(++this.#id, at, kind, peer, name.slice(0, maxNameLength), text)
+    const entry = new LazyActivityEntry(++this.#lastEntryId, at, kind, peer, name.slice(0, maxNameLength), text)
     for (const listener of this.#listeners) listener(entry)
   }
 }
@@ -117,12 +117,12 @@ class LazyActivityEntry implements ActivityEntry {
 }
 
 /** Filters the activity entries for one client, and limits how many are sent per tick. */
-export class StreamFilter {
+export class ActivityFilter {
   #text = ''
   #kinds: ReadonlySet<ActivityKind> = new Set()
   /** Matching entries since the last tick. There are always fewer than twice `maxEntriesPerTick`. */
-  #pending: ActivityEntry[] = []
-  #missed = 0
+  #pendingEntries: ActivityEntry[] = []
+  #droppedCount = 0
 
   constructor(request: ActivityQuery) {
     this.setFilter(request)
@@ -132,7 +132,7 @@ export class StreamFilter {
   setFilter({ text = '', kinds = activityKinds }: ActivityQuery): void {
     this.#text = text.toLowerCase()
     this.#kinds = new Set(kinds)
-    for (const entry of this.#pending.splice(0)) this.add(entry)
+    for (const entry of this.#pendingEntries.splice(0)) this.add(entry)
   }
 
   /** Adds an activity entry if it matches the filter. */
@@ -140,19 +140,19 @@ export class StreamFilter {
     const { kind, peer, name } = entry
     if (!this.#kinds.has(kind)) return
     if (this.#text !== '' && !`${peer} ${name}`.toLowerCase().includes(this.#text)) return
-    this.#pending.push(entry)
-    if (this.#pending.length < maxEntriesPerTick * 2) return
-    this.#missed += maxEntriesPerTick
-    this.#pending = this.#pending.slice(maxEntriesPerTick)
+    this.#pendingEntries.push(entry)
+    if (this.#pendingEntries.length < maxEntriesPerTick * 2) return
+    this.#droppedCount += maxEntriesPerTick
+    this.#pendingEntries = this.#pendingEntries.slice(maxEntriesPerTick)
   }
 
   /** Returns the entries added since the last call, and the number that were dropped. */
   flush(): { stream?: readonly ActivityEntry[]; missed?: number } {
-    if (this.#pending.length === 0 && this.#missed === 0) return {}
-    const stream = this.#pending.slice(-maxEntriesPerTick)
-    const missed = this.#missed + this.#pending.length - stream.length
-    this.#pending = []
-    this.#missed = 0
+    if (this.#pendingEntries.length === 0 && this.#droppedCount === 0) return {}
+    const stream = this.#pendingEntries.slice(-maxEntriesPerTick)
+    const missed = this.#droppedCount + this.#pendingEntries.length - stream.length
+    this.#pendingEntries = []
+    this.#droppedCount = 0
     return { stream, ...(missed > 0 && { missed }) }
   }
 }

@@ -12,7 +12,7 @@ import type {
   LiveSubscription,
   ActivityQuery,
 } from './protocol.js'
-import { StreamFilter, type ActivityStream } from './activity.js'
+import { ActivityFilter, type ActivityStream } from './activity.js'
 
 /** Timeout for receiving `hello`. */
 const helloTimeoutMs = 10_000
@@ -22,7 +22,7 @@ const maxBacklogBytes = 1 << 20
 const slowClientTimeoutMs = 30_000
 const maxMessagesPerSecond = 50
 /** Maximum length of the text in a search or filter. */
-const maxTextLength = 1_024
+const maxSearchTextLength = 1_024
 
 /** The dependencies that the feed provides to a {@link LiveClient}. */
 export interface LiveClientDeps {
@@ -42,7 +42,7 @@ export interface LiveClientDeps {
 export class LiveClient {
   readonly #socket: WebSocket
   readonly #deps: LiveClientDeps
-  readonly #cancelHello: () => void
+  readonly #cancelHelloTimeout: () => void
   #isOpen = false
   /** Whether this side has closed the connection. Any later messages from the client are ignored. */
   #hasEnded = false
@@ -51,28 +51,28 @@ export class LiveClient {
   #needsSnapshot = true
   #backloggedSince: number | undefined
   #search: KeySearch | undefined
-  #filter: StreamFilter | undefined
-  #unlisten: () => void = () => undefined
+  #filter: ActivityFilter | undefined
+  #unsubscribeActivity: () => void = () => undefined
   #messageCount = 0
   #rateWindowStart = 0
-  #isAlive = true
+  #hasReceivedPong = true
 
   constructor(socket: WebSocket, deps: LiveClientDeps) {
     this.#socket = socket
     this.#deps = deps
-    this.#cancelHello = deps.port.clock.after(helloTimeoutMs, () => {
+    this.#cancelHelloTimeout = deps.port.clock.after(helloTimeoutMs, () => {
       this.end(LiveClose.timeout, `hello must arrive within ${helloTimeoutMs / 1_000} s`)
     })
     socket.on('message', (data, isBinary) => {
       // With the default `binaryType`, a text message arrives as a single Buffer.
-      if (isBinary) this.#reject('messages must be JSON text')
-      else this.#receive((data as Buffer).toString())
+      if (isBinary) this.#closeAsBadRequest('messages must be JSON text')
+      else this.#handleMessage((data as Buffer).toString())
     })
-    socket.on('pong', () => (this.#isAlive = true))
+    socket.on('pong', () => (this.#hasReceivedPong = true))
     socket.on('error', () => socket.terminate())
     socket.on('close', () => {
-      this.#cancelHello()
-      this.#unlisten()
+      this.#cancelHelloTimeout()
+      this.#unsubscribeActivity()
       this.#isOpen = false
       deps.onClose(this)
     })
@@ -125,11 +125,11 @@ export class LiveClient {
 
   /** Sends a ping. If the previous ping got no pong, closes the connection and returns false instead. */
   ping(): boolean {
-    if (!this.#isAlive) {
+    if (!this.#hasReceivedPong) {
       this.#socket.terminate()
       return false
     }
-    this.#isAlive = false
+    this.#hasReceivedPong = false
     this.#socket.ping()
     return true
   }
@@ -146,11 +146,11 @@ export class LiveClient {
     this.#socket.send(JSON.stringify(message))
   }
 
-  #reject(reason: string): void {
+  #closeAsBadRequest(reason: string): void {
     this.end(LiveClose.badRequest, reason)
   }
 
-  #receive(text: string): void {
+  #handleMessage(text: string): void {
     if (this.#hasEnded) return
     const now = this.#deps.port.clock.now()
     if (now - this.#rateWindowStart > 1_000) {
@@ -158,11 +158,11 @@ export class LiveClient {
       this.#messageCount = 0
     }
     if (++this.#messageCount > maxMessagesPerSecond)
-      return this.#reject(`clients can send at most ${maxMessagesPerSecond} messages per second`)
-    const message = parse(text)
+      return this.#closeAsBadRequest(`clients can send at most ${maxMessagesPerSecond} messages per second`)
+    const message = parseMessage(text)
     if (message['type'] === 'hello' && !this.#isOpen) return this.#handleHello(message)
     if (message['type'] !== 'want' || !this.#isOpen)
-      return this.#reject('the first message must be hello, and later messages must be want')
+      return this.#closeAsBadRequest('the first message must be hello, and later messages must be want')
     this.#handleSubscription(message['want'])
   }
 
@@ -173,7 +173,7 @@ export class LiveClient {
     } catch {
       return this.end(LiveClose.unauthorized, 'the token is missing or wrong')
     }
-    this.#cancelHello()
+    this.#cancelHelloTimeout()
     this.#isOpen = true
     if (want !== undefined) this.#handleSubscription(want)
     this.#deps.onReady()
@@ -181,21 +181,24 @@ export class LiveClient {
 
   #handleSubscription(value: unknown): void {
     const want = parseSubscription(value)
-    if (!want) return this.#reject('want must be { keys?: { text?, peer? } | null, stream?: { text?, kinds? } | null }')
+    if (!want)
+      return this.#closeAsBadRequest(
+        'want must be { keys?: { text?, peer? } | null, stream?: { text?, kinds? } | null }',
+      )
     const { keys, stream } = want
     const { port, activity } = this.#deps
     if (keys !== undefined) this.#search = keys ? new KeySearch(port, keys) : undefined
     if (stream === undefined) return
     if (stream && this.#filter) return this.#filter.setFilter(stream)
-    this.#unlisten()
-    this.#unlisten = () => undefined
-    this.#filter = stream ? new StreamFilter(stream) : undefined
+    this.#unsubscribeActivity()
+    this.#unsubscribeActivity = () => undefined
+    this.#filter = stream ? new ActivityFilter(stream) : undefined
     const filter = this.#filter
-    if (filter) this.#unlisten = activity.listen((entry) => filter.add(entry))
+    if (filter) this.#unsubscribeActivity = activity.listen((entry) => filter.add(entry))
   }
 }
 
-function parse(text: string): Readonly<Record<string, unknown>> {
+function parseMessage(text: string): Readonly<Record<string, unknown>> {
   try {
     const message: unknown = JSON.parse(text)
     return typeof message === 'object' && message !== null ? (message as Record<string, unknown>) : {}
@@ -232,5 +235,5 @@ function parseActivityQuery(value: unknown): ActivityQuery | null | undefined {
 }
 
 function isValidSearchText(text: unknown): text is string | undefined {
-  return text === undefined || (typeof text === 'string' && text.length <= maxTextLength)
+  return text === undefined || (typeof text === 'string' && text.length <= maxSearchTextLength)
 }

@@ -25,10 +25,10 @@ const log = createDebug('telepathine:http')
 /** Maximum number of connected clients. Each can have the backlog that {@link LiveClient} allows. */
 const maxClients = 64
 /** Maximum size of a message from a client, in bytes. */
-const maxRequestBytes = 8_192
+const maxClientMessageBytes = 8_192
 const pingIntervalMs = 15_000
 /** Maximum number of changed keys tracked between ticks. If it is exceeded, all searches restart. */
-const maxChanges = 20_000
+const maxChangedKeys = 20_000
 
 /** The data sources of a {@link LiveFeed}. */
 export interface LiveFeedDeps {
@@ -52,17 +52,17 @@ export class LiveFeed {
   readonly #clients = new Set<LiveClient>()
   readonly #server = new WebSocketServer({
     noServer: true,
-    maxPayload: maxRequestBytes,
+    maxPayload: maxClientMessageBytes,
     perMessageDeflate: false,
     handleProtocols: (protocols) => (protocols.has(liveProtocol) ? liveProtocol : false),
   })
   /** Keys changed since the last tick, by peer. Tracking stops once the total exceeds `maxChanges`. */
-  #changes = new Map<string, Set<string>>()
+  #changedKeys = new Map<string, Set<string>>()
   #changeCount = 0
   #unsubscribers: (() => void)[] = []
-  readonly #unobserve: () => void
+  readonly #unsubscribeHistory: () => void
   /** The metrics sample to include in the next delta. */
-  #sample: Sample | undefined
+  #pendingSample: Sample | undefined
   /** The queue state most recently sent to clients. */
   #queueState: QueueState | null = null
   /** Cancels the next tick, or the remaining steps of the current one. */
@@ -81,7 +81,7 @@ export class LiveFeed {
     this.#tables = new LiveTables({ port, members, queue: this.#queue, membershipUpdates: this.#membershipUpdates })
     this.#history = new MetricsHistory({ port, firstSeen: (name) => members.firstSeen(name) })
     this.#activity = new ActivityStream(port)
-    this.#unobserve = port.observe(this.#history)
+    this.#unsubscribeHistory = port.observe(this.#history)
     this.#scheduleSample()
   }
 
@@ -118,11 +118,11 @@ export class LiveFeed {
         onReady: () => {
           if (!this.#cancelTick) this.#scheduleTick()
         },
-        onClose: (closed) => this.#remove(closed),
+        onClose: (closed) => this.#removeClient(closed),
       })
       this.#clients.add(client)
       log('%s: %d feed clients', this.#deps.port.name, this.#clients.size)
-      if (this.#clients.size === 1) this.#start()
+      if (this.#clients.size === 1) this.#startObserving()
     })
   }
 
@@ -130,19 +130,19 @@ export class LiveFeed {
   close(): void {
     this.#isClosed = true
     this.#cancelSample()
-    this.#unobserve()
+    this.#unsubscribeHistory()
     for (const client of this.#clients) client.end(1001, 'the peer is stopping')
-    this.#pause()
+    this.#stopObserving()
     this.#membershipUpdates.clear()
   }
 
-  #remove(client: LiveClient): void {
+  #removeClient(client: LiveClient): void {
     this.#clients.delete(client)
-    if (this.#clients.size === 0) this.#pause()
+    if (this.#clients.size === 0) this.#stopObserving()
   }
 
   /** Starts observing the peer. Called when the first client connects. */
-  #start(): void {
+  #startObserving(): void {
     const { port } = this.#deps
     const { peer } = port
     const changed = (owner: string, key: string): void => this.#recordChange(owner, key)
@@ -157,19 +157,19 @@ export class LiveFeed {
   }
 
   /** Stops observing the peer. Called when the last client disconnects. */
-  #pause(): void {
+  #stopObserving(): void {
     for (const off of this.#unsubscribers.splice(0)) off()
     this.#cancelTick?.()
     this.#cancelTick = undefined
     this.#tables.pause()
-    this.#changes.clear()
+    this.#changedKeys.clear()
     this.#changeCount = 0
   }
 
   #recordChange(peer: string, key: string): void {
-    if (this.#changeCount > maxChanges) return
-    let keys = this.#changes.get(peer)
-    if (!keys) this.#changes.set(peer, (keys = new Set()))
+    if (this.#changeCount > maxChangedKeys) return
+    let keys = this.#changedKeys.get(peer)
+    if (!keys) this.#changedKeys.set(peer, (keys = new Set()))
     if (keys.has(key)) return
     keys.add(key)
     this.#changeCount++
@@ -178,16 +178,18 @@ export class LiveFeed {
   #scheduleTick(): void {
     const { clock } = this.#deps.port
     this.#cancelTick?.()
-    this.#cancelTick = clock.after(Math.max(0, this.#lastTickAt + tickMs - clock.now()), () => this.#run(this.#tick()))
+    this.#cancelTick = clock.after(Math.max(0, this.#lastTickAt + tickMs - clock.now()), () =>
+      this.#runTick(this.#tick()),
+    )
   }
 
   /**
    * Runs a tick, one step per event loop iteration. Even the first step is deferred, because if it ran in the timer
    * callback, the second would run in the same iteration.
    */
-  #run(tick: Steps): void {
+  #runTick(tick: Steps): void {
     this.#cancelTick = this.#deps.port.clock.soon(() => {
-      this.#run(tick)
+      this.#runTick(tick)
       if (tick.next().done === true && this.#clients.size > 0) this.#scheduleTick()
     })
   }
@@ -203,9 +205,9 @@ export class LiveFeed {
     const delta: Omit<LiveDelta, 'type' | 'at'> = {
       ...(Object.keys(tables).length > 0 && { tables }),
       ...(queue !== this.#queueState && { queue }),
-      ...(this.#sample && { sample: this.#sample }),
+      ...(this.#pendingSample && { sample: this.#pendingSample }),
     }
-    this.#sample = undefined
+    this.#pendingSample = undefined
     this.#queueState = queue
     yield* this.#updateClients(delta)
     if (this.#lastTickAt - this.#lastPingAt > pingIntervalMs) {
@@ -215,8 +217,8 @@ export class LiveFeed {
   }
 
   *#updateClients(delta: Omit<LiveDelta, 'type' | 'at'>): Steps {
-    const changes = this.#changeCount > maxChanges ? undefined : this.#changes
-    this.#changes = new Map()
+    const changes = this.#changeCount > maxChangedKeys ? undefined : this.#changedKeys
+    this.#changedKeys = new Map()
     this.#changeCount = 0
     // Copy the history, because a sample taken during this tick will be sent in the next delta.
     const history = [...this.#history.samples]
@@ -225,30 +227,30 @@ export class LiveFeed {
       yield
       if (!changes) client.restartSearch()
       else yield* client.recordChanges(changes)
-      yield* client.update(delta, this.#deps.port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite, history))
+      yield* client.update(delta, this.#deps.port.clock.wall(), (mayWrite) => this.#createSnapshot(mayWrite, history))
     }
   }
 
-  #snapshot(mayWrite: boolean, history: readonly Sample[]): LiveSnapshot {
+  #createSnapshot(mayWrite: boolean, history: readonly Sample[]): LiveSnapshot {
     const { port } = this.#deps
     return {
       type: 'snapshot',
       version: liveVersion,
       at: port.clock.wall(),
-      self: this.#selfInfo(mayWrite),
+      self: this.#getSelfInfo(mayWrite),
       tables: this.#tables.all,
       queue: this.#queueState,
       history,
     }
   }
 
-  #selfInfo(mayWrite: boolean): SelfInfo {
+  #getSelfInfo(mayWrite: boolean): SelfInfo {
     const { port } = this.#deps
     const { cluster, phiThreshold, heartbeatIntervalMs } = port.state.view.config
     return {
       name: port.name,
       cluster,
-      incarnation: port.state.detail(port.name)?.incarnation ?? 0,
+      incarnation: port.state.getPeerDetails(port.name)?.incarnation ?? 0,
       writes: this.#guard?.writeAccess ?? 'never',
       mayWrite,
       phiThreshold,
@@ -259,7 +261,7 @@ export class LiveFeed {
   #scheduleSample(): void {
     const { port } = this.#deps
     this.#cancelSample = port.clock.after(sampleIntervalMs, () => {
-      this.#sample = this.#history.sample()
+      this.#pendingSample = this.#history.sample()
       // Record membership messages now, because the peer that reported a suspicion may be gone when a client connects.
       if (this.#clients.size === 0) this.#membershipUpdates.update(port.state.membershipMessages())
       this.#scheduleSample()

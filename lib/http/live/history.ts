@@ -6,7 +6,7 @@ import { writeTimeMs } from '../../peer/hybrid-logical-clock.js'
 import { maxSamples, type Sample } from './protocol.js'
 
 /** Maximum number of propagation delays kept per sample. Additional delays overwrite earlier ones. */
-const maxDelays = 1_024
+const maxDelaysPerSample = 1_024
 
 const trafficClasses = ['news', 'repair', 'liveness'] as const satisfies readonly TrafficClass[]
 
@@ -24,14 +24,14 @@ export class MetricsHistory {
   readonly #deps: MetricsHistoryDeps
   /** Up to `maxDelays` propagation delays measured since the last sample, in ms. */
   #delays: number[] = []
-  #arrivals = 0
+  #arrivalCount = 0
   /** The traffic totals as of the last sample. */
   #previousTotals: readonly number[]
   #lastSampleAt: number
 
   constructor(deps: MetricsHistoryDeps) {
     this.#deps = deps
-    this.#previousTotals = this.#sentTotals()
+    this.#previousTotals = this.#getSentTotals()
     this.#lastSampleAt = deps.port.clock.now()
   }
 
@@ -50,10 +50,10 @@ export class MetricsHistory {
     const { port, firstSeen } = this.#deps
     if (at === undefined || at < firstSeen(peer)) return
     const delay = Math.max(0, port.clock.wall() - at)
-    this.#arrivals++
+    this.#arrivalCount++
     // A subset of the delays is enough to estimate the quantiles.
-    if (this.#delays.length < maxDelays) this.#delays.push(delay)
-    else this.#delays[this.#arrivals % maxDelays] = delay
+    if (this.#delays.length < maxDelaysPerSample) this.#delays.push(delay)
+    else this.#delays[this.#arrivalCount % maxDelaysPerSample] = delay
   }
 
   /** Adds the next sample and returns it. */
@@ -61,7 +61,7 @@ export class MetricsHistory {
     const { port } = this.#deps
     const now = port.clock.now()
     const seconds = Math.max(1, now - this.#lastSampleAt) / 1_000
-    const sent = this.#sentTotals()
+    const sent = this.#getSentTotals()
     const rates = sent.map((value, i) => Math.round((value - (this.#previousTotals[i] ?? 0)) / seconds))
     const states = [port.name, ...port.state.view.peers('all')].map((peer) => port.state.view.peer(peer)?.state)
     const count = (state: string): number => states.filter((each) => each === state).length
@@ -72,13 +72,13 @@ export class MetricsHistory {
       count('alive'),
       count('suspect'),
       count('dead'),
-      Math.round((10 * this.#arrivals) / seconds) / 10,
+      Math.round((10 * this.#arrivalCount) / seconds) / 10,
       quantile(delays, 0.5),
       quantile(delays, 0.99),
     ]
     this.#previousTotals = sent
     this.#lastSampleAt = now
-    this.#arrivals = 0
+    this.#arrivalCount = 0
     this.#delays = []
     this.samples.push(sample)
     if (this.samples.length > maxSamples) this.samples.shift()
@@ -86,7 +86,7 @@ export class MetricsHistory {
   }
 
   /** Returns the total bytes sent in each traffic class, followed by the total number of messages. */
-  #sentTotals(): readonly number[] {
+  #getSentTotals(): readonly number[] {
     const { sent } = this.#deps.port.state.view.stats
     const work = this.#deps.port.counters.frames.sent
     const bytes = trafficClasses.map((name) => sent[name].bytes)

@@ -5,8 +5,8 @@ import { scanCost } from './key-owners.js'
  * `tickBudget` limits how many entries are read per tick in total, and `peerBudget` limits that per peer, so that
  * counting doesn't block the event loop. Entries are weighted by {@link scanCost}.
  */
-const tickBudget = 20_000
-const peerBudget = 15_000
+const maxScanCostPerTick = 20_000
+const maxScanCostPerPeer = 15_000
 /** Minimum time between two counts of the same peer, per thousand keys that it has. */
 const recountMsPerThousandKeys = 100
 
@@ -31,7 +31,7 @@ interface PartialCount {
 export class KeyCounts {
   readonly #port: PeerPort
   /** The last completed count for each known peer. */
-  readonly #counts = new Map<string, FinishedCount>()
+  readonly #finishedCounts = new Map<string, FinishedCount>()
   readonly #partialCounts = new Map<string, PartialCount>()
   /** How many more entries can be read in this tick. */
   #remainingBudget = 0
@@ -42,8 +42,8 @@ export class KeyCounts {
 
   /** Resets the budget for a new tick, and removes the counts of peers that are no longer known. */
   startTick(): void {
-    this.#remainingBudget = tickBudget
-    for (const peers of [this.#counts, this.#partialCounts]) {
+    this.#remainingBudget = maxScanCostPerTick
+    for (const peers of [this.#finishedCounts, this.#partialCounts]) {
       for (const peer of peers.keys()) if (!this.#port.state.view.peer(peer)) peers.delete(peer)
     }
   }
@@ -58,7 +58,7 @@ export class KeyCounts {
    * `bytes`, the size of the peer's keys, is needed to detect expiries, which don't change the version.
    */
   count(peer: string, incarnation: number, version: number, bytes: number): number | null {
-    const known = this.#counts.get(peer)
+    const known = this.#finishedCounts.get(peer)
     const now = this.#port.clock.now()
     const isSame = known?.incarnation === incarnation && known.version === version && known.bytes === bytes
     const isRecent = known !== undefined && now < known.at + (known.keys / 1_000) * recountMsPerThousandKeys
@@ -68,9 +68,9 @@ export class KeyCounts {
       partial = { incarnation, version, bytes, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
       this.#partialCounts.set(peer, partial)
     }
-    if (!this.#advance(partial)) return known?.keys ?? null
+    if (!this.#continueCount(partial)) return known?.keys ?? null
     this.#partialCounts.delete(peer)
-    this.#counts.set(peer, {
+    this.#finishedCounts.set(peer, {
       incarnation,
       version: partial.version,
       bytes: partial.bytes,
@@ -81,8 +81,8 @@ export class KeyCounts {
   }
 
   /** Continues a count within the budget. Returns whether it is complete. */
-  #advance(partial: PartialCount): boolean {
-    for (const end = Math.max(0, this.#remainingBudget - peerBudget); this.#remainingBudget > end;) {
+  #continueCount(partial: PartialCount): boolean {
+    for (const end = Math.max(0, this.#remainingBudget - maxScanCostPerPeer); this.#remainingBudget > end;) {
       const { done, value } = partial.entries.next()
       if (done === true) return true
       this.#remainingBudget -= scanCost(value)

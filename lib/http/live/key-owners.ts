@@ -38,8 +38,8 @@ export class KeyOwners {
     const count = shared.counterCount
     return [
       ...(count > 0 ? [{ key: countersOwner, size: count }] : []),
-      ...(yield* topRows('map', shared.mapSizes(), limit)),
-      ...(yield* topRows('presence', shared.presenceSizes(), limit)),
+      ...(yield* firstRowsByName('map', shared.mapSizes(), limit)),
+      ...(yield* firstRowsByName('presence', shared.presenceSizes(), limit)),
     ].slice(0, limit)
   }
 
@@ -78,14 +78,18 @@ export class KeyOwners {
 
 /** Sorts peers before shared data structures, and then by name. */
 export function compareOwners(a: string, b: string): number {
-  return a === b ? 0 : Number(isShared(a)) - Number(isShared(b)) || (a < b ? -1 : 1)
+  return a === b ? 0 : Number(isSharedOwner(a)) - Number(isSharedOwner(b)) || (a < b ? -1 : 1)
 }
 
-function isShared(owner: string): boolean {
+function isSharedOwner(owner: string): boolean {
   return owner === countersOwner || owner.includes(' ')
 }
 
-function* topRows(kind: string, all: Iterable<CollectionSize>, limit: number): Generator<undefined, SharedRow[]> {
+function* firstRowsByName(
+  kind: string,
+  all: Iterable<CollectionSize>,
+  limit: number,
+): Generator<undefined, SharedRow[]> {
   const first = new TopN<CollectionSize>(limit, (a, b) => (a.name < b.name ? -1 : 1))
   let count = 0
   for (const each of all) {

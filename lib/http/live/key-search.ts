@@ -7,7 +7,7 @@ import { preview } from './preview.js'
 import { maxSearchRows, type KeyRow, type KeysPatch, type KeyQuery } from './protocol.js'
 
 /** Number of keys compared per event loop iteration. */
-const stepBudget = 5_000
+const maxCostPerStep = 5_000
 /** Budget cost of visiting an owner. It isn't free, because an app may have many rooms, each with a presence list. */
 const ownerCost = 8
 /** Budget cost of building a row, which involves decoding and formatting its value. */
@@ -20,9 +20,9 @@ const maxPendingChanges = 2_000
 /** Number of ticks to wait after a change before recounting the matches. */
 const recountDelayTicks = 10
 /** Maximum length of a value preview. */
-const maxTextLength = 300
+const maxPreviewLength = 300
 /** Maximum size of a value that is decoded for a preview. */
-const maxValueBytes = 16_384
+const maxPreviewValueBytes = 16_384
 
 /** Keys that were set, deleted or expired, by peer. */
 export type KeyChanges = ReadonlyMap<string, ReadonlySet<string>>
@@ -42,10 +42,10 @@ interface Matches {
 export class KeySearch {
   readonly #owners: KeyOwners
   readonly #query: KeyQuery
-  readonly #text: string
-  #search: Generator<void, Matches, undefined> | undefined
+  readonly #lowercaseText: string
+  #activeScan: Generator<void, Matches, undefined> | undefined
   /** Matching keys that have changed, by peer. Holds at most `maxPendingChanges` in total. */
-  readonly #pending = new Map<string, Set<string>>()
+  readonly #pendingChanges = new Map<string, Set<string>>()
   #pendingCount = 0
   /**
    * How many more keys can be removed before the search is rerun to refill the rows. Infinity if the result was not
@@ -54,25 +54,25 @@ export class KeySearch {
   #removalsUntilRefill = Infinity
   /** The number of matches that the search found, plus the number of keys set since then. */
   #matchCountUpperBound = 0
-  #recount: Generator<void, number, undefined> | undefined
+  #activeRecount: Generator<void, number, undefined> | undefined
   /** Whether keys have changed since the last count started. */
   #isCountStale = false
 
   constructor(port: PeerPort, want: KeyQuery) {
     this.#owners = new KeyOwners(port)
     this.#query = want
-    this.#text = (want.text ?? '').toLowerCase()
-    this.#search = this.#run()
+    this.#lowercaseText = (want.text ?? '').toLowerCase()
+    this.#activeScan = this.#scanKeys()
   }
 
   /** Records changed keys, grouped by peer. Yields whenever the event loop should get a chance to run. */
   *recordChanges(changes: KeyChanges): Steps {
-    let left = stepBudget
+    let left = maxCostPerStep
     for (const [peer, keys] of changes) {
       for (const key of keys) {
         this.recordChange(peer, key)
         if ((left -= scanCost(key)) > 0) continue
-        left = stepBudget
+        left = maxCostPerStep
         yield
       }
     }
@@ -80,9 +80,9 @@ export class KeySearch {
 
   /** Records that a key was set, was deleted or has expired. */
   recordChange(peer: string, key: string): void {
-    if (!this.#matches(peer, key)) return
-    let keys = this.#pending.get(peer)
-    if (!keys) this.#pending.set(peer, (keys = new Set()))
+    if (!this.#matchesQuery(peer, key)) return
+    let keys = this.#pendingChanges.get(peer)
+    if (!keys) this.#pendingChanges.set(peer, (keys = new Set()))
     if (keys.has(key)) return
     keys.add(key)
     if (++this.#pendingCount > maxPendingChanges) this.restart()
@@ -90,11 +90,11 @@ export class KeySearch {
 
   /** Restarts the search. The new result replaces the previous one. */
   restart(): void {
-    this.#pending.clear()
+    this.#pendingChanges.clear()
     this.#pendingCount = 0
-    this.#recount = undefined
+    this.#activeRecount = undefined
     this.#isCountStale = false
-    this.#search = this.#run()
+    this.#activeScan = this.#scanKeys()
   }
 
   /**
@@ -102,12 +102,12 @@ export class KeySearch {
    * result or an update to it, or undefined if there is nothing to send.
    */
   *flush(): Generator<undefined, KeysPatch | undefined> {
-    for (let turn = 0; this.#search; turn++) {
-      if (turn === stepsPerTick) return undefined
-      const { done, value } = this.#search.next()
+    for (let step = 0; this.#activeScan; step++) {
+      if (step === stepsPerTick) return undefined
+      const { done, value } = this.#activeScan.next()
       yield
       if (done !== true) continue
-      this.#search = undefined
+      this.#activeScan = undefined
       this.#removalsUntilRefill = value.count > maxSearchRows ? maxSearchRows / 2 : Infinity
       this.#matchCountUpperBound = value.count
       const { set } = yield* this.#readRows(value.first)
@@ -126,28 +126,28 @@ export class KeySearch {
    * that it hasn't seen before may be an existing key.
    */
   *#continueCount(): Generator<undefined, KeysPatch | undefined> {
-    if (this.#isCountStale) this.#recount ??= this.#recountAfterDelay()
-    const step = this.#recount?.next()
+    if (this.#isCountStale) this.#activeRecount ??= this.#recountAfterDelay()
+    const step = this.#activeRecount?.next()
     if (step !== undefined) yield
     if (step?.done !== true) return undefined
-    this.#recount = undefined
+    this.#activeRecount = undefined
     return { count: step.value }
   }
 
   *#recountAfterDelay(): Generator<void, number, undefined> {
     for (let tick = 0; tick < recountDelayTicks; tick++) yield
     this.#isCountStale = false
-    return (yield* this.#run()).count
+    return (yield* this.#scanKeys()).count
   }
 
   *#readRows(keys: readonly OwnedKey[]): Generator<undefined, { set: KeyRow[]; gone: OwnedKey[] }> {
     const set: KeyRow[] = []
     const gone: OwnedKey[] = []
-    let left = stepBudget
+    let left = maxCostPerStep
     for (const { peer, key } of keys) {
-      const entry = this.#owners.getEntry(peer, key, maxValueBytes)
+      const entry = this.#owners.getEntry(peer, key, maxPreviewValueBytes)
       if ((left -= rowCost) <= 0) {
-        left = stepBudget
+        left = maxCostPerStep
         yield
       }
       if (entry) set.push(toKeyRow(peer, key, entry))
@@ -158,32 +158,32 @@ export class KeySearch {
 
   *#takeChanges(): Generator<OwnedKey> {
     let left = maxChangesPerTick
-    for (const [peer, keys] of this.#pending) {
+    for (const [peer, keys] of this.#pendingChanges) {
       for (const key of keys) {
         if (left-- === 0) return
         keys.delete(key)
         this.#pendingCount--
         yield { peer, key }
       }
-      this.#pending.delete(peer)
+      this.#pendingChanges.delete(peer)
     }
   }
 
-  *#run(): Generator<void, Matches, undefined> {
+  *#scanKeys(): Generator<void, Matches, undefined> {
     const found = new TopN<OwnedKey>(maxSearchRows, (a, b) => compareOwners(a.peer, b.peer))
     let count = 0
-    let left = stepBudget
+    let left = maxCostPerStep
     for (const peer of this.#query.peer === undefined ? this.#owners.names() : [this.#query.peer]) {
       if ((left -= ownerCost) <= 0) {
-        left = stepBudget
+        left = maxCostPerStep
         yield
       }
       for (const key of this.#owners.keys(peer)) {
         if ((left -= scanCost(key)) < 0) {
-          left = stepBudget
+          left = maxCostPerStep
           yield
         }
-        if (key === undefined || !this.#matches(peer, key)) continue
+        if (key === undefined || !this.#matchesQuery(peer, key)) continue
         count++
         found.add({ peer, key })
       }
@@ -191,13 +191,13 @@ export class KeySearch {
     return { count, first: found.sorted() }
   }
 
-  #matches(peer: string, key: string): boolean {
+  #matchesQuery(peer: string, key: string): boolean {
     if (this.#query.peer !== undefined && peer !== this.#query.peer) return false
-    return this.#text === '' || key.toLowerCase().includes(this.#text)
+    return this.#lowercaseText === '' || key.toLowerCase().includes(this.#lowercaseText)
   }
 }
 
 function toKeyRow(peer: string, key: string, { value, bytes, version, expiresAt }: DecodedEntry): KeyRow {
-  const text = bytes > maxValueBytes ? `<${bytes} bytes>` : preview(value, maxTextLength)
+  const text = bytes > maxPreviewValueBytes ? `<${bytes} bytes>` : preview(value, maxPreviewLength)
   return { peer, key, text, bytes, version, expiresAt: expiresAt ?? null }
 }

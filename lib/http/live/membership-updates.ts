@@ -8,9 +8,9 @@ import type { MembershipUpdateRow } from './protocol.js'
  * A message's timestamp is recomputed on every update, so differences below this tolerance are ignored. A larger
  * difference means that the system clock was changed.
  */
-const toleranceMs = 2_000
+const timestampToleranceMs = 2_000
 /** Maximum number of rows kept after their message has disappeared from the logs. */
-export const maxOrphans = 2_000
+export const maxRetainedMessages = 2_000
 
 const verdictOrder = { suspect: 0, dead: 1, alive: 2 }
 
@@ -35,11 +35,11 @@ export class MembershipUpdates {
    * Messages already seen, by ID. They are remembered after their log is gone, because a forgotten peer that returns
    * delivers them again.
    */
-  readonly #known = new Map<string, { at: number; lastSeenAt: number }>()
+  readonly #seenMessages = new Map<string, { at: number; lastSeenAt: number }>()
   /** The messages that were in the logs at the last update, by row key. */
-  #inLogs = new Map<string, LatestMessage>()
+  #messagesInLogs = new Map<string, LatestMessage>()
   /** Messages that have outlived their log, because their sender has restarted or was forgotten. */
-  readonly #orphans = new Map<string, LatestMessage>()
+  readonly #retainedMessages = new Map<string, LatestMessage>()
 
   constructor(deps: MembershipUpdatesDeps) {
     this.#deps = deps
@@ -52,24 +52,24 @@ export class MembershipUpdates {
   update(messages: readonly MembershipMessage[]): MembershipMessage[] {
     const { clock } = this.#deps
     const [now, wall] = [clock.now(), clock.wall()]
-    const newMessages = messages.filter(({ id }) => !this.#known.has(id))
+    const newMessages = messages.filter(({ id }) => !this.#seenMessages.has(id))
     const inLogs = new Map<string, LatestMessage>()
     for (const message of messages) {
       const { id, by, about, at } = message
-      const before = this.#known.get(id)?.at ?? at
-      const stableAt = Math.abs(before - at) < toleranceMs ? before : at
-      this.#known.set(id, { at: stableAt, lastSeenAt: now })
+      const before = this.#seenMessages.get(id)?.at ?? at
+      const stableAt = Math.abs(before - at) < timestampToleranceMs ? before : at
+      this.#seenMessages.set(id, { at: stableAt, lastSeenAt: now })
       const expiresAt = now + membershipMessageTtlMs - (wall - at)
       inLogs.set(`${by} ${about}`, { message: { ...message, at: stableAt }, expiresAt })
     }
-    this.#updateOrphans(inLogs, now)
-    this.#inLogs = inLogs
+    this.#updateRetainedMessages(inLogs, now)
+    this.#messagesInLogs = inLogs
     this.rows = [
-      ...Array.from(this.#orphans, ([key, { message }]) => toRow(key, message, this.#isUnrefuted(message))),
+      ...Array.from(this.#retainedMessages, ([key, { message }]) => toRow(key, message, this.#isUnrefuted(message))),
       ...Array.from(inLogs, ([key, { message }]) => toRow(key, message, message.stands)),
     ]
-    for (const [id, { lastSeenAt }] of this.#known)
-      if (now - lastSeenAt > membershipMessageTtlMs) this.#known.delete(id)
+    for (const [id, { lastSeenAt }] of this.#seenMessages)
+      if (now - lastSeenAt > membershipMessageTtlMs) this.#seenMessages.delete(id)
     // Don't sort by `at`, because a message that was delayed in a socket can look newer than its refutation.
     return newMessages.sort(
       (a, b) => a.incarnation - b.incarnation || a.beat - b.beat || verdictOrder[a.verdict] - verdictOrder[b.verdict],
@@ -79,17 +79,18 @@ export class MembershipUpdates {
   /** Discards all messages. */
   clear(): void {
     this.rows = []
-    this.#known.clear()
-    this.#inLogs.clear()
-    this.#orphans.clear()
+    this.#seenMessages.clear()
+    this.#messagesInLogs.clear()
+    this.#retainedMessages.clear()
   }
 
-  #updateOrphans(inLogs: ReadonlyMap<string, LatestMessage>, now: number): void {
-    for (const [key, { expiresAt }] of this.#orphans) if (inLogs.has(key) || expiresAt <= now) this.#orphans.delete(key)
-    for (const [key, latest] of this.#inLogs) {
+  #updateRetainedMessages(inLogs: ReadonlyMap<string, LatestMessage>, now: number): void {
+    for (const [key, { expiresAt }] of this.#retainedMessages)
+      if (inLogs.has(key) || expiresAt <= now) this.#retainedMessages.delete(key)
+    for (const [key, latest] of this.#messagesInLogs) {
       if (inLogs.has(key) || latest.expiresAt <= now) continue
-      this.#orphans.set(key, latest)
-      dropOldest(this.#orphans, maxOrphans)
+      this.#retainedMessages.set(key, latest)
+      dropOldest(this.#retainedMessages, maxRetainedMessages)
     }
   }
 

@@ -4,7 +4,7 @@
  */
 export function preview(value: unknown, maxLength: number): string {
   const output = new BoundedString(maxLength)
-  write(output, value, 0)
+  writeValue(output, value, 0)
   return output.isTruncated ? `${output.text.slice(0, maxLength - 1)}…` : output.text
 }
 
@@ -40,7 +40,7 @@ class BoundedString {
   }
 }
 
-function write(output: BoundedString, value: unknown, depth: number): void {
+function writeValue(output: BoundedString, value: unknown, depth: number): void {
   if (output.isFull) return output.append('…')
   if (typeof value === 'string') return output.appendQuoted(value)
   // A symbol is the placeholder for a value that couldn't be decoded.
@@ -53,14 +53,14 @@ function write(output: BoundedString, value: unknown, depth: number): void {
   if (value instanceof RegExp) return output.append(String(value))
   if (value instanceof Error) return output.append(`${value.name}: ${value.message}`)
   if (Array.isArray(value) || value instanceof Set) {
-    return writeList(output, '[]', value, (item) => write(output, item, depth + 1))
+    return writeList(output, '[]', value, (item) => writeValue(output, item, depth + 1))
   }
   const pairs = value instanceof Map ? value : lazyEntries(value as Record<string, unknown>)
   writeList(output, '{}', pairs, ([name, item]) => {
     if (typeof name === 'string') output.appendQuoted(name)
-    else write(output, name, depth + 1)
+    else writeValue(output, name, depth + 1)
     output.append(':')
-    write(output, item, depth + 1)
+    writeValue(output, item, depth + 1)
   })
 }
 

@@ -4,7 +4,7 @@ import type { QueueRow, QueueState } from './protocol.js'
 
 const maxRows = 1_000
 /** Maximum number of peer names listed in a row. */
-const maxPeers = 10
+const maxPeersPerRow = 10
 
 /** The last known job counts of a peer's queue. Never waits for the queue engine. */
 export class QueueStatus {
@@ -34,11 +34,11 @@ export class QueueStatus {
     }
     this.state ??= { silentSince: null, more: 0 }
     void query.then((queues) => {
-      if (query === this.#latestQuery) this.#receive(queues)
+      if (query === this.#latestQuery) this.#handleResult(queues)
     })
   }
 
-  #receive(queues: readonly QueueOverview[] | undefined): void {
+  #handleResult(queues: readonly QueueOverview[] | undefined): void {
     const { silentSince = null, more = 0 } = this.state ?? {}
     if (queues === undefined) {
       if (silentSince === null) this.state = { silentSince: this.#now(), more }
@@ -60,7 +60,7 @@ function rowPriority({ isUnserved, dead = 0, waiting }: QueueOverview): number {
 function toQueueRow(info: QueueOverview): QueueRow {
   const { name, waiting, delayed = null, running = null, dead = null, unreadable = 0 } = info
   const { isPaused = false, perSecond = null, workers, isUnserved, oldestDueAt = null, atLeast } = info
-  const otherQueues = info.otherQueues?.slice(0, maxPeers).join(', ') ?? ''
+  const otherQueues = info.otherQueues?.slice(0, maxPeersPerRow).join(', ') ?? ''
   return {
     key: name,
     waiting,
@@ -72,7 +72,7 @@ function toQueueRow(info: QueueOverview): QueueRow {
     perSecond,
     otherQueues,
     workerCount: workers.length,
-    workerNames: workers.slice(0, maxPeers).join(', '),
+    workerNames: workers.slice(0, maxPeersPerRow).join(', '),
     isUnserved,
     oldestDueAt,
     atLeast: atLeast.join(),

@@ -44,7 +44,7 @@ export interface LiveTablesDeps {
 /** The tables of the feed. Each update returns the changes since the previous one. */
 export class LiveTables {
   readonly #deps: LiveTablesDeps
-  readonly #counts: KeyCounts
+  readonly #keyCounts: KeyCounts
   readonly #peers = new Table<PeerRow>()
   readonly #membershipUpdates = new Table<MembershipUpdateRow>()
   readonly #workers = new Table<WorkerRow>()
@@ -58,7 +58,7 @@ export class LiveTables {
 
   constructor(deps: LiveTablesDeps) {
     this.#deps = deps
-    this.#counts = new KeyCounts(deps.port)
+    this.#keyCounts = new KeyCounts(deps.port)
     this.#owners = new KeyOwners(deps.port)
   }
 
@@ -107,14 +107,14 @@ export class LiveTables {
 
   /** Call this when no more updates are expected for a while. */
   pause(): void {
-    this.#counts.pause()
+    this.#keyCounts.pause()
   }
 
   #peerRows(members: readonly Member[]): PeerRow[] {
     const { port } = this.#deps
-    this.#counts.startTick()
+    this.#keyCounts.startTick()
     return members.flatMap(({ name, state, incarnation, since, metadata }) => {
-      const detail = port.state.detail(name)
+      const detail = port.state.getPeerDetails(name)
       if (!detail) return []
       return {
         key: name,
@@ -125,7 +125,7 @@ export class LiveTables {
         phi: detail.isWatched ? Math.round(Math.min(detail.phi, 99) * 10) / 10 : null,
         muteSince: detail.muteMs === 0 ? null : Math.round((port.clock.wall() - detail.muteMs) / 1_000) * 1_000,
         version: detail.maxVersion,
-        keys: this.#counts.count(name, incarnation, detail.maxVersion, detail.stateBytes),
+        keys: this.#keyCounts.count(name, incarnation, detail.maxVersion, detail.stateBytes),
         bytes: detail.stateBytes,
         metadata: metadata === undefined ? '' : preview(metadata, maxTextLength),
       }

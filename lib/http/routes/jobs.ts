@@ -6,7 +6,14 @@ import { warnOnce } from '../../common/warnings.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { CallOptions, Dispatcher, GatherOptions, GatherOutcome } from '../../work/index.js'
 import { HTTPError, toHTTPError } from '../errors.js'
-import { sendOutcome, discard, enqueue, parseBooleanHeader, isDurableTask, isQueueToken } from '../durable-tasks.js'
+import {
+  sendOutcome,
+  discardJob,
+  enqueueTask,
+  parseBooleanHeader,
+  isDurableTask,
+  isQueueToken,
+} from '../durable-tasks.js'
 import { parseInteger, type Exchange } from '../exchange.js'
 import { toJSON } from '../json.js'
 import { MessageStream, ndjson } from '../message-stream.js'
@@ -14,7 +21,7 @@ import { AsyncResults } from '../results.js'
 import type { Route } from '../routes.js'
 
 const maxTimeoutMs = 86_400_000
-const selections = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
+const selectionStrategies = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
 /** The custom headers of this API. Any other header with the same prefix causes a warning, because it may be a typo. */
 const apiHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
   (name) => `X-Telepathine-${name}`,
@@ -26,14 +33,14 @@ const apiHeaderNames = apiHeaders.map((header) => header.toLowerCase())
 const firstValueTimeoutMs = 15_000
 
 /** The response body for an asynchronous task that is still in progress. */
-const pendingContent = {
+const pendingBodySpec = {
   schema: { type: 'object', properties: { token: { type: 'string' }, done: { type: 'boolean' } }, required: ['token'] },
 }
 /** Fields shared by all routes that run a task. */
-const taskRoute = {
+const commonTaskRouteFields = {
   headers: ['Prefer', 'Idempotency-Key', ...apiHeaders],
   requestBody: {},
-  responses: { 200: {}, 202: pendingContent, 204: null },
+  responses: { 200: {}, 202: pendingBodySpec, 204: null },
 }
 
 /** Returns whether a service that has no worker, or that lacks the worker `target`, is likely to get it back soon. */
@@ -55,7 +62,7 @@ export function jobRoutes(
     const options = parseCallOptions(exchange)
     const isDurable = isDurableTask(work, exchange, name)
     const task = new Task(work, name, await exchange.body(), options, isTemporarilyUnavailable)
-    if (isDurable) return enqueue(work, exchange, name, task.input)
+    if (isDurable) return enqueueTask(work, exchange, name, task.input)
     // A proxy without health checks sends requests as soon as the port is open, before this peer knows of any workers.
     const joined = joining()
     if (joined !== undefined && work.workers(name).length === 0) {
@@ -85,7 +92,7 @@ export function jobRoutes(
         'immediately, with a token for GET /jobs/{token}. X-Telepathine-Durable: true, X-Telepathine-Delay-Ms and ' +
         'X-Telepathine-Attempts store the task in the queue, and return 202 with a token. Prefer: return=minimal ' +
         'returns 204 once a worker has accepted the task.',
-      ...taskRoute,
+      ...commonTaskRouteFields,
       handler: (exchange) => handleTask(exchange, exchange.parameter('name')),
     },
     {
@@ -93,7 +100,7 @@ export function jobRoutes(
       path: '/apps/:dir/:worker',
       writes: true,
       summary: 'Calls a worker app. Otherwise the same as POST /jobs/{name}.',
-      ...taskRoute,
+      ...commonTaskRouteFields,
       handler: (exchange) => handleTask(exchange, `apps/${exchange.parameter('dir')}/${exchange.parameter('worker')}`),
     },
     {
@@ -104,7 +111,7 @@ export function jobRoutes(
         'Returns the result of a task that was accepted with 202, or 202 again while the task is in progress. For ' +
         'a task in the queue, ?progress=true adds the last value that its handler emitted.',
       query: ['progress'],
-      responses: { 200: {}, 202: pendingContent },
+      responses: { 200: {}, 202: pendingBodySpec },
       handler: async (exchange) => {
         const given = exchange.parameter('token')
         if (!results.has(given) && isQueueToken(work, given)) return sendOutcome(work, exchange, given)
@@ -121,7 +128,7 @@ export function jobRoutes(
       responses: { 204: null },
       handler: async (exchange) => {
         const token = exchange.parameter('token')
-        if (!results.has(token) && isQueueToken(work, token)) return discard(work, exchange, token)
+        if (!results.has(token) && isQueueToken(work, token)) return discardJob(work, exchange, token)
         const result = results.find(token)
         result.cancel()
         results.remove(result)
@@ -156,19 +163,19 @@ class Task {
   /** Resolves with the result, or with the results of all workers. */
   async result(signal: AbortSignal): Promise<unknown> {
     if (this.#options.select !== 'all') return this.#work.request(this.#name, this.input, { ...this.#options, signal })
-    const { results, errors, missing, complete } = await this.#gather(signal).result()
+    const { results, errors, missing, complete } = await this.#callAllWorkers(signal).result()
     const bodies = [...errors].map(([peer, error]) => [peer, toHTTPError(error).body])
     return { results: Object.fromEntries(results), errors: Object.fromEntries(bodies) as object, missing, complete }
   }
 
   /** Yields the fields of each stream message, and returns the fields of the final `end` message. */
-  async *messages(signal: AbortSignal): AsyncGenerator<object, object> {
+  async *streamMessages(signal: AbortSignal): AsyncGenerator<object, object> {
     if (this.#options.select !== 'all') {
       const values = this.#work.stream(this.#name, this.input, { ...this.#options, signal })
       for await (const value of values) yield { value }
       return { ok: true }
     }
-    const gathered = this.#gather(signal)
+    const gathered = this.#callAllWorkers(signal)
     for await (const outcome of gathered) yield toStreamMessage(outcome)
     const { missing, complete } = await gathered.result()
     return { ok: true, complete, missing }
@@ -182,7 +189,7 @@ class Task {
     return new HTTPError(503, error.code, `${error.message} at the moment`, { 'retry-after': '1' })
   }
 
-  #gather(signal: AbortSignal): ReturnType<Dispatcher['gather']> {
+  #callAllWorkers(signal: AbortSignal): ReturnType<Dispatcher['gather']> {
     const { timeout, idempotent, key, ...rest } = this.#options
     if (key !== undefined || idempotent === true) {
       const other = key === undefined ? 'x-telepathine-idempotent' : 'idempotency-key'
@@ -202,7 +209,7 @@ function toStreamMessage({ peer, value, error }: GatherOutcome): object {
  * the last message.
  */
 async function respondWithStream(task: Task, exchange: Exchange): Promise<void> {
-  const messages = task.messages(exchange.signal)
+  const messages = task.streamMessages(exchange.signal)
   const first = messages.next()
   await raceTimeout(refSystemTimers, firstValueTimeoutMs, first)
   const stream = new MessageStream(exchange)
@@ -260,9 +267,9 @@ function warnAboutUnknownHeaders(exchange: Exchange): void {
   }
 }
 
-function parseSelection(text: string): (typeof selections)[number] {
-  const found = selections.find((each) => each === text)
+function parseSelection(text: string): (typeof selectionStrategies)[number] {
+  const found = selectionStrategies.find((each) => each === text)
   if (found) return found
-  const rule = `x-telepathine-select must be one of ${selections.join(', ')}`
+  const rule = `x-telepathine-select must be one of ${selectionStrategies.join(', ')}`
   throw new HTTPError(400, 'ERR_OPTION', `${rule}, got ${JSON.stringify(text)}`)
 }

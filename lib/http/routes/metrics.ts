@@ -1,13 +1,13 @@
 import { setTimeout as later } from 'node:timers/promises'
 import type * as Exposition from '../../metrics/exposition.js'
-import type { Families } from '../../metrics/families.js'
+import type { MetricFamilies } from '../../metrics/families.js'
 import { loadApi } from '../../opentelemetry.js'
 import type { Route } from '../routes.js'
 
 let exposition: typeof Exposition | undefined
 
 /** The route that Prometheus scrapes. */
-export function metricRoutes(families: Families, withProcess: boolean): Route[] {
+export function metricRoutes(families: MetricFamilies, withProcess: boolean): Route[] {
   return [
     {
       method: 'GET',

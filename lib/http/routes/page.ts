@@ -47,7 +47,7 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
       handler: async (exchange) => {
         if (!exchange.accepts('text/html')) return sendPlainPage(exchange)
         const loaded = await load()
-        if (loaded) loaded.sendPage(exchange)
+        if (loaded) loaded.sendHTML(exchange)
         else sendPlainPage(exchange, '<p>The dashboard has not been built. To build it: npm run build</p>\n')
       },
     },

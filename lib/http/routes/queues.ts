@@ -1,5 +1,5 @@
 import type { DeadJob, Dispatcher, JobStatus, RemoteError } from '../../work/index.js'
-import { jobControlSettings } from '../../work/options.js'
+import { parseJobControlOptions } from '../../work/options.js'
 import { toNonRetryableError, toHTTPError, HTTPError } from '../errors.js'
 import { parseInteger, type Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
@@ -15,7 +15,7 @@ const discardSchema = {
   properties: { name: { type: 'string' }, before: { type: ['string', 'number'] }, dryRun: { type: 'boolean' } },
   required: ['name'],
 }
-const changeSchema = {
+const jobControlSchema = {
   type: 'object',
   properties: { isPaused: { type: 'boolean' }, perSecond: { type: ['number', 'null'] } },
 }
@@ -99,11 +99,11 @@ export function queueRoutes(work: Dispatcher): Route[] {
         'Pauses, resumes or rate-limits a job name. isPaused sets whether its jobs are paused. perSecond sets how ' +
         'many start per second across all workers; null removes the limit. Omitted fields are unchanged. GET ' +
         '/queues returns both settings.',
-      requestBody: { schema: changeSchema },
+      requestBody: { schema: jobControlSchema },
       responses: { 204: null },
       handler: async (exchange) => {
         const name = exchange.parameter('name')
-        const { isPaused, perSecond } = jobControlSettings((await exchange.body()) as object)
+        const { isPaused, perSecond } = parseJobControlOptions((await exchange.body()) as object)
         if (perSecond !== undefined) await work.limit(name, perSecond)
         try {
           if (isPaused !== undefined) await (isPaused ? work.pause(name) : work.resume(name))

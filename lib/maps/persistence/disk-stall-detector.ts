@@ -1,20 +1,20 @@
 import type { Directory } from '../../common/disk/directory.js'
 import { type Clock, systemClock } from '../../common/time/clock.js'
 
-export const stallCheckMs = 5_000
+export const stallCheckIntervalMs = 5_000
 /** The disk is reported as stalled once no operation has finished for this long. */
-export const stallMs = 4 * stallCheckMs
+export const stallThresholdMs = 4 * stallCheckIntervalMs
 
 /** Detects a disk that neither completes nor fails an operation. A long save that makes progress isn't a stall. */
 export class DiskStallDetector {
   readonly #clock: Clock
-  readonly #report: (isNew: boolean) => void
+  readonly #onStall: (isNew: boolean) => void
   #finishedOperations = 0
 
   /** @param report called every `stallCheckMs` for as long as a stall lasts */
   constructor(clock: Clock, report: (isNew: boolean) => void) {
     this.#clock = clock
-    this.#report = report
+    this.#onStall = report
   }
 
   /** Wraps a directory so that each finished operation is recorded as progress. */
@@ -54,17 +54,17 @@ export class DiskStallDetector {
     let waitedMs = 0
     let checkedAt = process.uptime()
     const check = (): void => {
-      cancel = this.#clock.after(stallCheckMs, check)
+      cancel = this.#clock.after(stallCheckIntervalMs, check)
       // A test can advance fake timers by minutes while a healthy disk is busy, so confirm the delay with the process
       // uptime, which they don't affect.
-      if (this.#clock === systemClock && (process.uptime() - checkedAt) * 1_000 < stallCheckMs / 2) return
+      if (this.#clock === systemClock && (process.uptime() - checkedAt) * 1_000 < stallCheckIntervalMs / 2) return
       checkedAt = process.uptime()
       // Counting checks instead of adding up time keeps a blocked event loop from looking like a stalled disk.
-      waitedMs = finished === this.#finishedOperations ? waitedMs + stallCheckMs : 0
+      waitedMs = finished === this.#finishedOperations ? waitedMs + stallCheckIntervalMs : 0
       finished = this.#finishedOperations
-      if (waitedMs >= stallMs) this.#report(waitedMs === stallMs)
+      if (waitedMs >= stallThresholdMs) this.#onStall(waitedMs === stallThresholdMs)
     }
-    let cancel = this.#clock.after(stallCheckMs, check)
+    let cancel = this.#clock.after(stallCheckIntervalMs, check)
     try {
       return await work()
     } finally {

@@ -3,34 +3,34 @@ import { iterateRows } from '../../gossip/state/row-remap.js'
 import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
 import { EntryEncoder } from '../../gossip/tables/stream.js'
 import { Writer } from '../../gossip/wire/bytes.js'
-import type { SharingPeer } from '../shared-tables.js'
-import { type Metadata, writeFrame } from './frames.js'
-import type { Rows } from './unsaved-keys.js'
+import type { SharedDataDeps } from '../shared-tables.js'
+import { type FrameMetadata, writeFrame } from './frames.js'
+import type { RowsByTable } from './unsaved-keys.js'
 
-export type SavingPeer = Pick<SharingPeer, 'name' | 'gossip' | 'clock'>
+export type PersistencePeer = Pick<SharedDataDeps, 'name' | 'gossip' | 'clock'>
 
 /** Encodes the content of one file as chunks of whole frames. The tables may change between chunks. */
 export class FileEncoder {
   /** The size of all chunks so far. */
   bytes = 0
-  readonly #peer: SavingPeer
-  readonly #id: Pick<Metadata, 'run' | 'file'>
+  readonly #peer: PersistencePeer
+  readonly #fileId: Pick<FrameMetadata, 'run' | 'file'>
 
-  constructor(peer: SavingPeer, id: Pick<Metadata, 'run' | 'file'>) {
+  constructor(peer: PersistencePeer, id: Pick<FrameMetadata, 'run' | 'file'>) {
     this.#peer = peer
-    this.#id = id
+    this.#fileId = id
   }
 
-  snapshot(): Iterable<Uint8Array> {
-    return this.#chunks(allRows(this.#peer.gossip.tables), { complete: true })
+  encodeSnapshot(): Iterable<Uint8Array> {
+    return this.#encodeChunks(allRows(this.#peer.gossip.tables), { complete: true })
   }
 
   /** Encodes the changed rows. Yields a frame even if there are none, to record that the peer is still running. */
-  changes(rows: Rows): Iterable<Uint8Array> {
-    return this.#chunks(rows, {})
+  encodeChanges(rows: RowsByTable): Iterable<Uint8Array> {
+    return this.#encodeChunks(rows, {})
   }
 
-  *#chunks(rows: Rows, lastFrame: Pick<Metadata, 'complete'>): Iterable<Uint8Array> {
+  *#encodeChunks(rows: RowsByTable, lastFrame: Pick<FrameMetadata, 'complete'>): Iterable<Uint8Array> {
     const [chunk, entries] = [new Writer(), new Writer()]
     let frame = this.#startFrame()
     for (const [table, tableRows] of rows) {
@@ -41,26 +41,26 @@ export class FileEncoder {
         writeFrame(chunk, this.bytes + chunk.length, frame.metadata, entries.take())
         if (chunk.length >= thresholds.persistChunkBytes) {
           crossings.persistChunkBytes++
-          yield this.#take(chunk)
+          yield this.#takeChunk(chunk)
         }
         frame = this.#startFrame()
       }
     }
     writeFrame(chunk, this.bytes + chunk.length, { ...frame.metadata, ...lastFrame }, entries.take())
-    yield this.#take(chunk)
+    yield this.#takeChunk(chunk)
   }
 
-  #startFrame(): { encoder: EntryEncoder; now: number; metadata: Metadata } {
+  #startFrame(): { encoder: EntryEncoder; now: number; metadata: FrameMetadata } {
     const { name, gossip, clock } = this.#peer
     gossip.signWrites()
     const now = clock.now()
     const times = { now: Math.floor(now), wall: Math.floor(clock.wall()) }
     const { cluster } = gossip.view.config
-    const metadata = { cluster, ...this.#id, ...times, signed: gossip.tables.isSigned || undefined }
+    const metadata = { cluster, ...this.#fileId, ...times, signed: gossip.tables.isSigned || undefined }
     return { encoder: new EntryEncoder(name), now, metadata }
   }
 
-  #take(chunk: Writer): Uint8Array {
+  #takeChunk(chunk: Writer): Uint8Array {
     this.bytes += chunk.length
     return chunk.take()
   }
@@ -70,7 +70,7 @@ export class FileEncoder {
  * Yields the rows of all maps and counters. Tables and keys that are added during iteration are skipped, so that a
  * snapshot finishes no matter how fast the application writes.
  */
-function* allRows(store: TableStore): Rows {
+function* allRows(store: TableStore): RowsByTable {
   for (const table of Array.from(store.all())) {
     if (isMapOrCounter(table.prefix)) yield [table, iterateRows(table, { includeAdded: false })]
   }

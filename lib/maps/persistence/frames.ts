@@ -18,7 +18,7 @@ const maxBodyBytes = 2 ** 30 + 2 ** 20
 const maxMetadataBytes = 64 << 10
 
 /** The JSON metadata of a frame. The field names are part of the file format. */
-export interface Metadata {
+export interface FrameMetadata {
   readonly cluster: string
   /** Identifies one run of a peer, from startup to shutdown. */
   readonly run: string
@@ -36,19 +36,19 @@ export interface Metadata {
 
 /** An intact frame. `start` and `end` are the offsets of its entries in the file. */
 export interface Frame {
-  readonly metadata: Metadata
+  readonly metadata: FrameMetadata
   readonly start: number
   readonly end: number
 }
 
 /** Writes a frame that is only valid at `offset` in its file. */
-export function writeFrame(writer: Writer, offset: number, metadata: Metadata, entries: Uint8Array): void {
+export function writeFrame(writer: Writer, offset: number, metadata: FrameMetadata, entries: Uint8Array): void {
   const json = new Writer()
   json.text(JSON.stringify({ ...currentFormat('shared data'), ...metadata }))
   const prefix = json.take()
   const length = prefix.length + entries.length
   writer.u32(length)
-  writer.u32(lengthCheck(length, offset))
+  writer.u32(computeLengthCheck(length, offset))
   writer.u32(updateChecksum(updateChecksum(initialChecksum, prefix), entries))
   writer.raw(prefix)
   writer.raw(entries)
@@ -58,7 +58,7 @@ export function writeFrame(writer: Writer, offset: number, metadata: Metadata, e
  * Hashes a frame's length along with its offset, so that a search for the next frame ignores frames that are embedded
  * in a value.
  */
-function lengthCheck(length: number, offset: number): number {
+function computeLengthCheck(length: number, offset: number): number {
   return mix32(length ^ ~offset)
 }
 
@@ -99,7 +99,7 @@ export class FrameScanner {
     this.neededBytes = headerBytes
     for (; reader.left >= headerBytes; reader.at = this.offset - base) {
       const length = reader.u32()
-      if (reader.u32() !== lengthCheck(length, this.offset) || length > maxBodyBytes) {
+      if (reader.u32() !== computeLengthCheck(length, this.offset) || length > maxBodyBytes) {
         this.offset++
         continue
       }
@@ -120,9 +120,9 @@ export class FrameScanner {
   }
 }
 
-function readMetadata(body: Reader): Metadata | undefined {
+function readMetadata(body: Reader): FrameMetadata | undefined {
   try {
-    const metadata = Object(JSON.parse(body.uncachedText(maxMetadataBytes))) as Metadata
+    const metadata = Object(JSON.parse(body.uncachedText(maxMetadataBytes))) as FrameMetadata
     const { cluster, run, file, now, wall } = metadata
     const isValid =
       typeof cluster === 'string' && typeof run === 'string' && [file, now, wall].every(Number.isSafeInteger)

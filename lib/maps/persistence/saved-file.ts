@@ -4,7 +4,7 @@ import { checkFormat } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { Reader } from '../../gossip/wire/bytes.js'
-import { type Frame, FrameScanner, type Metadata } from './frames.js'
+import { type Frame, FrameScanner, type FrameMetadata } from './frames.js'
 
 /**
  * A data file that is being loaded. It is read twice, one chunk at a time, so that memory use doesn't grow with the
@@ -19,7 +19,7 @@ export class SavedFile {
   condition: 'intact' | 'torn' | 'damaged' = 'intact'
   hasSnapshot = false
   /** The metadata of the last intact frame. */
-  latest: Metadata | undefined
+  lastMetadata: FrameMetadata | undefined
   readonly #handle: ReadableFile
   readonly #chunks: { readonly offset: number; readonly length: number; readonly frames: Frame[] }[] = []
 
@@ -44,7 +44,7 @@ export class SavedFile {
         checkFormat('shared data', path, metadata)
         checkCluster(path, metadata.cluster, cluster)
         this.hasSnapshot ||= metadata.complete === true
-        this.latest = metadata
+        this.lastMetadata = metadata
       }
       if (frames.length > 0) this.#chunks.push({ offset, length: scanner.offset - offset, frames })
     }
@@ -52,7 +52,7 @@ export class SavedFile {
   }
 
   /** Visits the intact frames from last to first. The event loop runs between chunks. */
-  async readBackwards(visit: (metadata: Metadata, entries: Reader) => void): Promise<void> {
+  async readBackwards(visit: (metadata: FrameMetadata, entries: Reader) => void): Promise<void> {
     for (const { offset, length, frames } of this.#chunks.toReversed()) {
       const chunk = await this.#read(offset, length)
       for (const { metadata, start, end } of frames.toReversed()) {

@@ -7,7 +7,7 @@ import type { Table } from '../../gossip/tables/table.js'
 const snapshotFraction = 1 / 4
 
 /** Tables, each with the rows to save. A row number is valid only until the next write or event loop iteration. */
-export type Rows = Iterable<readonly [Table, Iterable<number>]>
+export type RowsByTable = Iterable<readonly [Table, Iterable<number>]>
 
 /** The keys that have changed since a save. Memory stays bounded even if writes outpace the disk. */
 export class UnsavedKeys {
@@ -44,11 +44,11 @@ export class UnsavedKeys {
     this.#keys.clear()
   }
 
-  *rows(): Rows {
-    for (const [table, keys] of this.#keys) yield [table, this.#rowsOf(table, keys)]
+  *rows(): RowsByTable {
+    for (const [table, keys] of this.#keys) yield [table, this.#findRows(table, keys)]
   }
 
-  *#rowsOf(table: Table, keys: Set<string>): Iterable<number> {
+  *#findRows(table: Table, keys: Set<string>): Iterable<number> {
     for (const key of keys) {
       const row = table.find(key)
       if (row >= 0) yield row

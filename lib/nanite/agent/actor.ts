@@ -12,9 +12,9 @@ export interface ActorHost {
 }
 
 /** Marks actors, including those from another copy of this package. */
-const brand = Symbol.for('telepathine.nanite.actor')
+const actorBrand = Symbol.for('telepathine.nanite.actor')
 
-const hosts = new WeakMap<object, ActorHost>()
+const actorHosts = new WeakMap<object, ActorHost>()
 
 /**
  * The base class for actors. Once you register an actor with an {@link Agent}, the methods listed in `static expose`
@@ -41,7 +41,7 @@ const hosts = new WeakMap<object, ActorHost>()
  */
 export class Actor {
   /** @internal */
-  get [brand](): true {
+  get [actorBrand](): true {
     return true
   }
 
@@ -76,14 +76,14 @@ export class Actor {
   ): string | false
   request(type: string, ...given: readonly unknown[]): string | false {
     const { payload, how, callback } = parseRequestArguments<ActorCallback>(given)
-    const sent = hostOf(this).mapper.request(type, payload, how, callback)
+    const sent = getActorHost(this).mapper.request(type, payload, how, callback)
     if (sent === false) queueMicrotask(() => callback?.(null))
     return sent
   }
 
   /** Sends a fire-and-forget request to other actors. See {@link Mapper.push}. */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
-    return hostOf(this).mapper.push(type, payload, how)
+    return getActorHost(this).mapper.push(type, payload, how)
   }
 }
 
@@ -108,7 +108,7 @@ export interface ActorClass {
 
 /** Returns `true` if `value` is an {@link Actor} instance. */
 export function isActor(value: unknown): value is Actor {
-  return typeof value === 'object' && value !== null && (value as { [brand]?: unknown })[brand] === true
+  return typeof value === 'object' && value !== null && (value as { [actorBrand]?: unknown })[actorBrand] === true
 }
 
 /** Returns `true` if `value` is a subclass of {@link Actor}. */
@@ -118,11 +118,11 @@ export function isActorClass(value: unknown): value is new () => Actor {
 
 /** Links an actor to the agent that it is registered with. */
 export function attachActor(actor: Actor, host: ActorHost): void {
-  hosts.set(actor, host)
+  actorHosts.set(actor, host)
 }
 
-function hostOf(actor: Actor): ActorHost {
-  const host = hosts.get(actor)
+function getActorHost(actor: Actor): ActorHost {
+  const host = actorHosts.get(actor)
   if (host !== undefined) return host
   throw new TelepathineError('ERR_STOPPED', `${actor.constructor.name} must be registered with an agent first`)
 }

@@ -5,10 +5,10 @@ import { type PeerPort, getPeerPort } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Telepathine } from '../../telepathine.js'
 import { Dispatcher, type Call, type Withdraw } from '../../work/index.js'
-import { emitSource, toSource } from '../../work/server/sources.js'
+import { emitSource, toValueSource } from '../../work/server/sources.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { attachActor, type Actor } from './actor.js'
-import type { AgentAdvert } from '../mapper/agent-registry.js'
+import type { AgentAdvertisement } from '../mapper/agent-registry.js'
 import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader } from '../files.js'
 import { PushInbox, type PushOutcome } from './inbox.js'
 import { PeerErrorReporter } from '../errors.js'
@@ -19,7 +19,7 @@ import { StatusPublisher } from './status-publisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from '../types.js'
 import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queueJobName, serviceName } from '../wire.js'
 import { awaited } from '../../common/time/clock.js'
-import { LayerShutdown, graceOfRepeatedStop } from '../../peer/shutdown/layer-shutdown.js'
+import { LayerShutdown, parseRepeatedStopGrace } from '../../peer/shutdown/layer-shutdown.js'
 import { getDispatcherInternals } from '../../work/dispatcher.js'
 
 const log = createDebug('telepathine:nanite')
@@ -45,18 +45,18 @@ interface Security {
 export class Agent {
   readonly #peer: Telepathine
   readonly #port: PeerPort
-  readonly #publisher: StatusPublisher
+  readonly #statusPublisher: StatusPublisher
   readonly #settings: AgentSettings
-  readonly #work: Dispatcher
-  readonly #withdraw: Withdraw
+  readonly #dispatcher: Dispatcher
+  readonly #withdrawService: Withdraw
   /** Functions that stop the queue consumers, keyed by route. */
   readonly #consumers = new Map<string, Withdraw>()
   readonly #routes = new ActorRoutes()
   readonly #tags: Set<string>
-  readonly #files: FileExchange
+  readonly #fileExchange: FileExchange
   readonly #pushInbox: PushInbox
   readonly #shutdown: LayerShutdown
-  readonly #unregister: () => void
+  readonly #removeShutdownHooks: () => void
   #statusProc: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
@@ -76,33 +76,38 @@ export class Agent {
     this.#statusProc = this.#settings.status
     this.#tags = new Set(this.#settings.tags)
     const { queue } = this.#settings
-    this.#work = new Dispatcher(peer, queue === undefined ? {} : { queue })
-    this.#files = new FileExchange(peer, this.#work, this.#settings)
-    const serve = (input: unknown, call: Call): Promise<unknown> => this.#serve(input, call)
-    this.#withdraw = this.#work.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
+    this.#dispatcher = new Dispatcher(peer, queue === undefined ? {} : { queue })
+    this.#fileExchange = new FileExchange(peer, this.#dispatcher, this.#settings)
+    const serve = (input: unknown, call: Call): Promise<unknown> => this.#serveRequest(input, call)
+    this.#withdrawService = this.#dispatcher.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
     const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
-    this.#pushInbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new PeerErrorReporter(peer), run })
+    this.#pushInbox = new PushInbox({
+      port: this.#port,
+      work: this.#dispatcher,
+      reporter: new PeerErrorReporter(peer),
+      run,
+    })
     const { pingMs } = this.#settings
-    const advert = (): AgentAdvert => ({
+    const advert = (): AgentAdvertisement => ({
       services: this.#isStarting ? [] : this.services,
       tags: this.tags,
       pingMs,
       capacity: this.#pushInbox.capacity,
     })
-    this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#statusProc)
-    const { lifecycle } = getDispatcherInternals(this.#work)
+    this.#statusPublisher = new StatusPublisher(peer, this.#port, advert, () => this.#statusProc)
+    const { lifecycle } = getDispatcherInternals(this.#dispatcher)
     // When the peer shuts down, the dispatcher's own shutdown hooks withdraw the services.
-    this.#unregister = this.#port.shutdown.add({
+    this.#removeShutdownHooks = this.#port.shutdown.add({
       stopAcceptingWork: () => this.#stopAdvertising(),
       isBusy: () => this.#pushInbox.isBusy,
-      hasWorkOutsideHandlers: () => this.#files.isSending,
+      hasWorkOutsideHandlers: () => this.#fileExchange.isSending,
       abortWork: () => this.#pushInbox.abandon(),
-      flush: () => this.#pushInbox.returnWaiting(),
+      flush: () => this.#pushInbox.returnWaitingPushes(),
       close: () => this.#shutdown.stop(0),
     })
     this.#shutdown = new LayerShutdown(this.#port, {
       hasWork: () =>
-        this.#pushInbox.isBusy || this.#files.isSending || (this.#mapper?.pending ?? 0) > 0 || lifecycle.hasWork,
+        this.#pushInbox.isBusy || this.#fileExchange.isSending || (this.#mapper?.pending ?? 0) > 0 || lifecycle.hasWork,
       stopAcceptingRemoteWork: () => {
         lifecycle.retire()
         this.#stopAdvertising()
@@ -147,7 +152,7 @@ export class Agent {
   /** Sets the status function and immediately publishes its result. */
   set status_proc(status: (() => unknown) | undefined) {
     this.#statusProc = checkStatus(status)
-    this.#publisher.ping()
+    this.#statusPublisher.ping()
   }
 
   /** Alias for {@link Agent.status_proc}. */
@@ -170,7 +175,7 @@ export class Agent {
     this.#routes.register(actor, prefix)
     attachActor(actor, this)
     this.#updateConsumers()
-    this.#publisher.advertise()
+    this.#statusPublisher.advertise()
     return this
   }
 
@@ -183,13 +188,13 @@ export class Agent {
     await load()
     this.#isStarting = false
     this.#updateConsumers()
-    this.#publisher.advertise()
+    this.#statusPublisher.advertise()
   }
 
   /** Adds tags that mappers can use to select this agent. */
   tag(...tags: readonly string[]): this {
     for (const tag of checkStringArray('tags', tags)) this.#tags.add(tag)
-    this.#publisher.advertise()
+    this.#statusPublisher.advertise()
     return this
   }
 
@@ -220,7 +225,7 @@ export class Agent {
    * @throws Rejects with a system error if the file can't be read.
    */
   broadcast_file(path: string, options?: BroadcastOptions): Promise<FileDelivery> {
-    return this.#files.broadcast(path, options)
+    return this.#fileExchange.broadcast(path, options)
   }
 
   /** Alias for {@link Agent.broadcast_file}. */
@@ -238,7 +243,7 @@ export class Agent {
    *   `ERR_KEY`.
    */
   subscribe_to_files(domain?: string, write?: boolean, reader?: FileReader): Withdraw {
-    return this.#files.subscribe(domain, write, reader)
+    return this.#fileExchange.subscribe(domain, write, reader)
   }
 
   /** Alias for {@link Agent.subscribe_to_files}. */
@@ -252,8 +257,11 @@ export class Agent {
    * abandoned is reported as a {@link LostPushError}.
    */
   stop(options?: StopOptions): Promise<void> {
-    const grace = this.#shutdown.stopped === undefined ? parseGraceOption(options) : graceOfRepeatedStop(options)
-    return this.#shutdown.stop(grace, getDispatcherInternals(this.#work).lifecycle.defaultGrace(defaultGraceMs))
+    const grace = this.#shutdown.stopped === undefined ? parseGraceOption(options) : parseRepeatedStopGrace(options)
+    return this.#shutdown.stop(
+      grace,
+      getDispatcherInternals(this.#dispatcher).lifecycle.getDefaultGraceMs(defaultGraceMs),
+    )
   }
 
   /** Calls {@link Agent.stop}, to support `await using`. */
@@ -265,29 +273,30 @@ export class Agent {
   #stopAdvertising(): void {
     // Create the mapper now. If a running action created it after the advert was removed, it wouldn't find this agent.
     this.#mapper ??= new Mapper(this.#peer)
-    this.#publisher.stop()
+    this.#statusPublisher.stop()
   }
 
   async #stop(): Promise<void> {
     const { clock } = this.#port
     const grace = this.#shutdown.graceMs
     const graceEndsAt = clock.now() + grace
-    this.#publisher.stop()
-    const withdrawn = [...this.#consumers.values(), this.#withdraw].map((withdraw) => withdraw({ grace }))
-    await Promise.all([...withdrawn, this.#pushInbox.stop(grace), this.#files.stop(this.#shutdown)])
+    this.#statusPublisher.stop()
+    const withdrawn = [...this.#consumers.values(), this.#withdrawService].map((withdraw) => withdraw({ grace }))
+    await Promise.all([...withdrawn, this.#pushInbox.stop(grace), this.#fileExchange.stop(this.#shutdown)])
     await this.#mapper?.stopWithin(graceEndsAt - clock.now())
     // Wait so that pushes in transit are rejected explicitly. If the connection just closed, their mappers couldn't
     // tell whether they ran.
-    if (this.#port.isRunning) await awaited(clock, getDispatcherInternals(this.#work).router.waitForCallersToRedirect())
-    await this.#work.stop()
-    this.#unregister()
+    if (this.#port.isRunning)
+      await awaited(clock, getDispatcherInternals(this.#dispatcher).router.waitForCallersToRedirect())
+    await this.#dispatcher.stop()
+    this.#removeShutdownHooks()
   }
 
   /**
    * Serves a request. This isn't a generator, because that would free the slot when the call ends, even if the action
    * were still running.
    */
-  async #serve(input: unknown, call: Call): Promise<unknown> {
+  async #serveRequest(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
     const action = this.#isStarting ? undefined : this.#routes.find(request.type)
@@ -302,7 +311,7 @@ export class Agent {
     if (this.#security !== undefined && !(await this.#isAllowed(deliverable)))
       return snapshotResult(this.#security?.deny)
     try {
-      return await this.#run(
+      return await this.#runAction(
         action,
         deliverable,
         snapshotResult,
@@ -320,7 +329,7 @@ export class Agent {
     if (action === undefined) return 'ERR_NO_WORKER'
     if (this.#security !== undefined && !(await this.#isAllowed(deliverable))) return 'ERR_DENIED'
     try {
-      await this.#run(action, deliverable, ignore, ignore)
+      await this.#runAction(action, deliverable, ignore, ignore)
     } catch (error) {
       log('%s, pushed by %s: %O', deliverable.type, deliverable.from, error)
       this.#handleException(action, deliverable, error)
@@ -330,7 +339,7 @@ export class Agent {
 
   /** Starts and stops queue consumers so that there is one for each route that is currently served. */
   #updateConsumers(): void {
-    if (!this.#work.hasQueue || this.#isStarting) return
+    if (!this.#dispatcher.hasQueue || this.#isStarting) return
     const { services } = this
     const { prefetch: concurrency } = this.#settings
     for (const [type, withdraw] of this.#consumers) {
@@ -342,7 +351,7 @@ export class Agent {
       if (this.#consumers.has(type)) continue
       const serve = (input: unknown, call: Call): Promise<unknown> => this.#serveQueued(input, call)
       const options = { durable: true, concurrency } as const
-      this.#consumers.set(type, this.#work.serve(queueJobName(type), serve, options))
+      this.#consumers.set(type, this.#dispatcher.serve(queueJobName(type), serve, options))
     }
   }
 
@@ -353,7 +362,7 @@ export class Agent {
   async #serveQueued(input: unknown, call: Call): Promise<unknown> {
     const { identity } = this
     try {
-      const [result] = decodeSnapshot(await this.#serve(input, call))
+      const [result] = decodeSnapshot(await this.#serveRequest(input, call))
       return encodeOutcome({ identity, result, error: undefined })
     } catch (error) {
       if (error instanceof TelepathineError) throw error
@@ -363,7 +372,7 @@ export class Agent {
   }
 
   /** Runs an action, emits its intermediate results, and returns its final result after passing it through `seal`. */
-  async #run(
+  async #runAction(
     action: Action,
     deliverable: Deliverable,
     seal: (result: unknown) => unknown,
@@ -371,7 +380,7 @@ export class Agent {
   ): Promise<unknown> {
     const returned = invokeAction(action, deliverable)
     const outcome: unknown = isThenable(returned) ? await returned : returned
-    const source = isGenerator(outcome) ? toSource(outcome) : undefined
+    const source = isGenerator(outcome) ? toValueSource(outcome) : undefined
     if (source === undefined) return seal(outcome)
     return emitSource({ signal: deliverable.signal, emit, seal }, source, this.#port.clock)
   }

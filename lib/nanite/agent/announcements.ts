@@ -8,15 +8,15 @@ export const statusKey = 'nanite:status'
 /** Callbacks for values that agents publish, and for membership changes. */
 export interface AnnouncementHandlers {
   /** Called when an agent publishes a value, including an agent on this peer. */
-  published(agent: string, key: string, value: unknown): void
+  onPublished(agent: string, key: string, value: unknown): void
   /** Called when an agent removes a value. */
-  retracted(agent: string, key: string): void
-  alive(peer: string): void
-  dead(peer: string, reason: string): void
-  forgotten(peer: string): void
+  onRetracted(agent: string, key: string): void
+  onPeerAlive(peer: string): void
+  onPeerDead(peer: string, reason: string): void
+  onPeerForgotten(peer: string): void
   /** `started` and `stopped` are called when this peer starts and stops. */
-  started(): void
-  stopped(): void
+  onStart(): void
+  onStop(): void
 }
 
 /**
@@ -41,13 +41,13 @@ export class Announcements {
   /** Publishes a value. Subscribers on this peer are called directly, since a peer gets no events for its own keys. */
   publish(key: string, value: unknown): void {
     this.#peer.set(key, value)
-    this.#notifyAll((subscriber) => subscriber.published(this.#peer.name, key, value))
+    this.#notifyAll((subscriber) => subscriber.onPublished(this.#peer.name, key, value))
   }
 
   /** Removes a published value. */
   retract(key: string): void {
     this.#peer.delete(key)
-    this.#notifyAll((subscriber) => subscriber.retracted(this.#peer.name, key))
+    this.#notifyAll((subscriber) => subscriber.onRetracted(this.#peer.name, key))
   }
 
   /** Returns the last value that an agent published. */
@@ -58,14 +58,14 @@ export class Announcements {
   /** Adds a subscriber, and returns a function that removes it. */
   subscribe(subscriber: AnnouncementHandlers): () => void {
     this.#subscribers.add(subscriber)
-    if (this.#subscribers.size === 1) this.#listen()
+    if (this.#subscribers.size === 1) this.#addPeerListeners()
     return () => {
       this.#subscribers.delete(subscriber)
       if (this.#subscribers.size === 0) for (const off of this.#cleanups.splice(0)) off()
     }
   }
 
-  #listen(): void {
+  #addPeerListeners(): void {
     const on = (event: string, handle: (to: AnnouncementHandlers, name: string, detail: string) => void): void => {
       const listener = (name: string, detail: string): void => this.#notifyAll((each) => handle(each, name, detail))
       this.#peer.on(event, listener)
@@ -73,15 +73,15 @@ export class Announcements {
     }
     this.#cleanups.push(
       this.#peer.know('nanite:*', (agent, value, key) => {
-        this.#notifyAll((subscriber) => subscriber.published(agent, key, value))
+        this.#notifyAll((subscriber) => subscriber.onPublished(agent, key, value))
       }),
     )
-    on('delete', (subscriber, agent, key) => subscriber.retracted(agent, key))
-    on('peer:start', (subscriber, name) => subscriber.alive(name))
-    on('peer:stop', (subscriber, name, reason) => subscriber.dead(name, reason))
-    on('peer:forgotten', (subscriber, name) => subscriber.forgotten(name))
-    on('start', (subscriber) => subscriber.started())
-    on('stop', (subscriber) => subscriber.stopped())
+    on('delete', (subscriber, agent, key) => subscriber.onRetracted(agent, key))
+    on('peer:start', (subscriber, name) => subscriber.onPeerAlive(name))
+    on('peer:stop', (subscriber, name, reason) => subscriber.onPeerDead(name, reason))
+    on('peer:forgotten', (subscriber, name) => subscriber.onPeerForgotten(name))
+    on('start', (subscriber) => subscriber.onStart())
+    on('stop', (subscriber) => subscriber.onStop())
   }
 
   /** Iterates over a copy, because a handler may add or remove subscribers. */

@@ -82,7 +82,7 @@ export class PushInbox {
   readonly #requestService: LocalService
   /** The accepted pushes. Bounded by the number of slots plus the queue length. */
   readonly #pushes = new Set<AcceptedPush>()
-  readonly #withdraw: Withdraw
+  readonly #withdrawService: Withdraw
   readonly #unobserve: () => void
   #waitingBytes = 0
   #isDraining = false
@@ -93,7 +93,9 @@ export class PushInbox {
     this.#router = port.getInstance(MessageRouter) as MessageRouter
     this.#requestService = this.#router.server.services.get(serviceName) as LocalService
     // This service needs no concurrency limit of its own, because pushes use the request service's slots.
-    this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
+    this.#withdrawService = work.serve(pushServiceName, (input, call) => this.#acceptPush(input, call), {
+      concurrency: 1_000_000,
+    })
     const pushes = this.#router.server.services.get(pushServiceName) as LocalService
     pushes.isInternal = true
     this.#unobserve = port.observe({ started: () => (this.#isDraining = false), stopping: () => this.abandon() })
@@ -107,10 +109,10 @@ export class PushInbox {
    * Returns the waiting pushes to their mappers. Called just before the peer stops, while the mappers are still
    * reachable.
    */
-  returnWaiting(): Promise<void> | undefined {
+  returnWaitingPushes(): Promise<void> | undefined {
     const waiting = [...this.#pushes].filter(({ isRunning }) => !isRunning)
     this.#isDraining = true
-    for (const push of waiting) this.#finish(push, 'ERR_DRAINING')
+    for (const push of waiting) this.#finishPush(push, 'ERR_DRAINING')
     return waiting.length === 0 ? undefined : sleep(this.#deps.port.clock, 0)
   }
 
@@ -122,7 +124,7 @@ export class PushInbox {
 
   /** Rejects new pushes. After `graceMs`, aborts running pushes and returns waiting ones to their mappers. */
   async stop(graceMs: number): Promise<void> {
-    const withdrawn = this.#withdraw({ grace: Infinity })
+    const withdrawn = this.#withdrawService({ grace: Infinity })
     const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
     if (graceMs > 0) await settledWithin(this.#deps.port.clock, graceMs, outcomes)
     this.abandon()
@@ -130,7 +132,7 @@ export class PushInbox {
     await withdrawn
   }
 
-  #accept(input: unknown, call: Call): PushOutcome | Promise<PushOutcome> {
+  #acceptPush(input: unknown, call: Call): PushOutcome | Promise<PushOutcome> {
     if (!(input instanceof Uint8Array)) return 'ERR_VALUE'
     if (this.#isDraining) return 'ERR_DRAINING'
     const { running, concurrency, waiting, maxQueue } = this.#requestService.slots
@@ -141,15 +143,15 @@ export class PushInbox {
     this.#pushes.add(push)
     this.#waitingBytes += input.length
     call.emit('accepted').catch(() => undefined)
-    push.cancelTimer = setLongTimeout(clock, remainingMs, () => this.#expire(push))
+    push.cancelTimer = setLongTimeout(clock, remainingMs, () => this.#expirePush(push))
     // Run the action in its own push's async context, rather than that of the push that freed the slot.
     const scope = new AsyncResource('telepathine:push')
-    const start = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
+    const start = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#runPush(push)))
     push.leaveQueue = this.#router.server.runner.acquireJobSlot(this.#requestService, 'ordinary', start)
     return push.outcome
   }
 
-  async #run(push: AcceptedPush): Promise<void> {
+  async #runPush(push: AcceptedPush): Promise<void> {
     const {
       call: { from, deadline },
       controller: { signal },
@@ -160,24 +162,24 @@ export class PushInbox {
     const running = request && this.#deps.run(Object.freeze({ ...request, from, deadline, signal }))
     const outcome = await (running ?? Promise.resolve('ERR_VALUE' as const))
     push.isFinished = true
-    this.#finish(push, outcome)
+    this.#finishPush(push, outcome)
     this.#router.server.runner.releaseJobSlot(this.#requestService)
   }
 
-  #expire(push: AcceptedPush): void {
+  #expirePush(push: AcceptedPush): void {
     if (push.isRunning) push.abort(new TelepathineError('ERR_TIMEOUT', "the push's deadline has passed"))
-    else this.#finish(push, 'ERR_TIMEOUT')
+    else this.#finishPush(push, 'ERR_TIMEOUT')
   }
 
   /** Aborts running pushes, and returns waiting ones to their mappers. */
   abandon(): void {
     for (const push of this.#pushes) {
-      this.#finish(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
+      this.#finishPush(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
       if (push.isRunning) push.abort(new TelepathineError('ERR_STOPPED', 'the agent was stopped'))
     }
   }
 
-  #finish(push: AcceptedPush, outcome: PushOutcome): void {
+  #finishPush(push: AcceptedPush, outcome: PushOutcome): void {
     if (!this.#pushes.delete(push)) return
     push.cancelTimer()
     if (!push.isRunning) {

@@ -19,11 +19,11 @@ const indexMethod = 'index'
 /** An agent's registered actors and their routes. */
 export class ActorRoutes {
   /** Each actor's actions, keyed by the actor's prefix. */
-  readonly #actors = new Map<string, ReadonlyMap<string, Action>>()
+  readonly #actionsByPrefix = new Map<string, ReadonlyMap<string, Action>>()
 
   /** All routes, in registration order. */
   get services(): readonly string[] {
-    return [...this.#actors].flatMap(([prefix, actions]) =>
+    return [...this.#actionsByPrefix].flatMap(([prefix, actions]) =>
       Array.from(actions.keys(), (method) => toRoute(prefix, method)),
     )
   }
@@ -39,7 +39,7 @@ export class ActorRoutes {
     if (prefix === undefined && name === '') {
       throw new TelepathineError('ERR_KEY', 'prefix must be given for an actor whose class has no name')
     }
-    this.#actors.set(checkPrefix(prefix ?? defaultPrefix(name)), collectActions(actor))
+    this.#actionsByPrefix.set(checkPrefix(prefix ?? defaultPrefix(name)), collectActions(actor))
   }
 
   /**
@@ -50,8 +50,8 @@ export class ActorRoutes {
   find(route: string): Action | undefined {
     const path = route.replaceAll(/\/+/g, '/').replaceAll(/^\/|\/$/g, '')
     const slash = path.lastIndexOf('/')
-    const named = slash === -1 ? undefined : this.#actors.get(path.slice(0, slash))?.get(path.slice(slash + 1))
-    return named ?? this.#actors.get(path)?.get(indexMethod)
+    const named = slash === -1 ? undefined : this.#actionsByPrefix.get(path.slice(0, slash))?.get(path.slice(slash + 1))
+    return named ?? this.#actionsByPrefix.get(path)?.get(indexMethod)
   }
 }
 

@@ -2,7 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Telepathine } from '../../telepathine.js'
 import { loadAverage } from '../../work/routing/load.js'
-import type { AgentAdvert } from '../mapper/agent-registry.js'
+import type { AgentAdvertisement } from '../mapper/agent-registry.js'
 import { agentKey, Announcements, statusKey } from './announcements.js'
 
 const log = createDebug('telepathine:nanite')
@@ -12,30 +12,35 @@ export class StatusPublisher {
   readonly #peer: Telepathine
   readonly #port: PeerPort
   readonly #announcements: Announcements
-  readonly #getAdvert: () => AgentAdvert
+  readonly #getAdvertisement: () => AgentAdvertisement
   readonly #getStatusProc: () => (() => unknown) | undefined
-  readonly #onStart = (): void => this.#start()
+  readonly #onStart = (): void => this.#startPinging()
   readonly #onStop = (): void => this.#stopPinging()
   #cancelPing: (() => void) | undefined
   /** Whether the current advert has been published. */
   #isAdvertised = false
 
   /** @param status returns the status function, or undefined to use the machine's load average */
-  constructor(peer: Telepathine, port: PeerPort, advert: () => AgentAdvert, status: () => (() => unknown) | undefined) {
+  constructor(
+    peer: Telepathine,
+    port: PeerPort,
+    advert: () => AgentAdvertisement,
+    status: () => (() => unknown) | undefined,
+  ) {
     this.#peer = peer
     this.#port = port
     this.#announcements = Announcements.of(peer)
-    this.#getAdvert = advert
+    this.#getAdvertisement = advert
     this.#getStatusProc = status
     peer.on('start', this.#onStart)
     peer.on('stop', this.#onStop)
-    if (port.isRunning) this.#start()
+    if (port.isRunning) this.#startPinging()
   }
 
   /** Republishes the advert after it has changed. */
   advertise(): void {
     this.#isAdvertised = false
-    if (this.#cancelPing !== undefined) this.#publishAdvert()
+    if (this.#cancelPing !== undefined) this.#publishAdvertisement()
   }
 
   /** Publishes the status now, and restarts the interval. */
@@ -48,10 +53,10 @@ export class StatusPublisher {
     this.#peer.off('start', this.#onStart)
     this.#peer.off('stop', this.#onStop)
     this.#stopPinging()
-    this.#retract()
+    this.#removePublishedKeys()
   }
 
-  #start(): void {
+  #startPinging(): void {
     if (this.#cancelPing !== undefined) return
     this.#isAdvertised = false
     this.#ping()
@@ -62,26 +67,26 @@ export class StatusPublisher {
     this.#cancelPing = undefined
   }
 
-  #retract(): void {
+  #removePublishedKeys(): void {
     try {
       this.#announcements.retract(agentKey)
       this.#announcements.retract(statusKey)
     } catch (error) {
       log('%O', error)
       // A stopped peer rejects deletions, and would republish its keys when it restarts.
-      this.#peer.once('start', () => this.#retract())
+      this.#peer.once('start', () => this.#removePublishedKeys())
     }
   }
 
   #ping(): void {
     this.#cancelPing?.()
-    this.#cancelPing = this.#port.clock.after(this.#getAdvert().pingMs, () => this.#ping())
-    this.#publishAdvert()
+    this.#cancelPing = this.#port.clock.after(this.#getAdvertisement().pingMs, () => this.#ping())
+    this.#publishAdvertisement()
     void this.#publishStatus()
   }
 
-  #publishAdvert(): void {
-    if (!this.#isAdvertised) this.#isAdvertised = this.#publish(agentKey, this.#getAdvert())
+  #publishAdvertisement(): void {
+    if (!this.#isAdvertised) this.#isAdvertised = this.#tryPublish(agentKey, this.#getAdvertisement())
   }
 
   async #publishStatus(): Promise<void> {
@@ -93,7 +98,7 @@ export class StatusPublisher {
       log('status: %O', error)
     }
     // The publisher may have stopped in the meantime.
-    if (this.#cancelPing !== undefined) this.#publish(statusKey, status)
+    if (this.#cancelPing !== undefined) this.#tryPublish(statusKey, status)
   }
 
   #readLoadAverage(): number {
@@ -101,7 +106,7 @@ export class StatusPublisher {
   }
 
   /** Returns false if the value can't be published right now. The next ping retries it. */
-  #publish(key: string, value: unknown): boolean {
+  #tryPublish(key: string, value: unknown): boolean {
     try {
       this.#announcements.publish(key, value)
       return true

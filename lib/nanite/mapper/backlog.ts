@@ -16,7 +16,7 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
   readonly #clock: Clock
   readonly #send: (item: T) => boolean
   #cancelTimer: (() => void) | undefined
-  #cancelSoon: (() => void) | undefined
+  #cancelImmediateRetry: (() => void) | undefined
 
   /** @param send returns false if the item must keep waiting. It must not modify the backlog. */
   constructor(clock: Clock, send: (item: T) => boolean) {
@@ -47,8 +47,8 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
   /** Schedules a retry, because an agent may have capacity now. */
   retrySoon(): void {
     if (this.#lanes.size === 0) return
-    this.#cancelSoon ??= this.#clock.soon(() => {
-      this.#cancelSoon = undefined
+    this.#cancelImmediateRetry ??= this.#clock.soon(() => {
+      this.#cancelImmediateRetry = undefined
       this.#retry()
     })
   }
@@ -56,8 +56,8 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
   /** Removes and returns all items. */
   clear(): T[] {
     this.#cancelTimer?.()
-    this.#cancelSoon?.()
-    this.#cancelTimer = this.#cancelSoon = undefined
+    this.#cancelImmediateRetry?.()
+    this.#cancelTimer = this.#cancelImmediateRetry = undefined
     const items = [...this.#lanes.values()].flatMap(([rejected, unsent]) => [...rejected, ...unsent])
     this.#lanes.clear()
     return items
@@ -69,10 +69,10 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
   }
 
   #retry(): void {
-    for (const lane of this.#lanes.values()) this.#sendAll(lane)
+    for (const lane of this.#lanes.values()) this.#flushLane(lane)
   }
 
-  #sendAll(lane: Lane<T>): void {
+  #flushLane(lane: Lane<T>): void {
     for (const items of lane) {
       for (const item of items) {
         if (!this.#send(item)) return

@@ -26,7 +26,7 @@ export interface DirectSenderDeps {
   readonly requests: Dispatcher
   readonly pushes: Dispatcher
   /** Called when a request has failed on an agent. */
-  failed(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
+  onFailure(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
   /** Called when a request's only agent hasn't started it and no other agent is reachable. */
   onUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
   /** Called when an agent returns a push that it had accepted. Returns a new pending request for the push. */
@@ -88,7 +88,7 @@ export class DirectSender {
   }
 
   /** Retries waiting deliveries after an agent has appeared or changed its routes. */
-  agentsChanged(): void {
+  handleAgentsChanged(): void {
     this.#backlog.retrySoon()
   }
 
@@ -102,7 +102,7 @@ export class DirectSender {
     this.#isStopped = true
     for (const { outgoing, agent, cancelTimer } of this.#backlog.clear()) {
       cancelTimer?.()
-      this.#deps.failed(outgoing, agent, failure)
+      this.#deps.onFailure(outgoing, agent, failure)
     }
     // If the mapper owns the queue, an explicit grace of 0 would also abort jobs that other shutdowns are waiting for.
     const { pushes, requests } = this.#deps
@@ -115,12 +115,12 @@ export class DirectSender {
   #sendOrQueue(delivery: Delivery, state: 'new' | 'refused' = 'new'): void {
     const { outgoing } = delivery
     const { clock } = this.#deps
-    if (outgoing.waitsForRoom) delivery.lane = laneKey(delivery)
+    if (outgoing.waitsForCapacity) delivery.lane = laneKey(delivery)
     if (!this.#backlog.has(delivery.lane) && this.#trySend(delivery)) return
     this.#backlog.add(delivery, state === 'refused')
     delivery.cancelTimer = setLongTimeout(clock, (outgoing.dueAt ?? Infinity) - clock.now(), () => {
       if (!this.#backlog.delete(delivery)) return
-      this.#deps.failed(outgoing, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had capacity in time' })
+      this.#deps.onFailure(outgoing, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had capacity in time' })
     })
   }
 
@@ -139,13 +139,13 @@ export class DirectSender {
     if (agent !== undefined) {
       delivery.outgoing.job.replaceTarget(delivery.agent, agent.identity)
       delivery.agent = agent.identity
-      if (delivery.outgoing.waitsForRoom && !this.#hasCapacity(agent)) return false
+      if (delivery.outgoing.waitsForCapacity && !this.#hasCapacity(agent)) return false
     }
     delivery.cancelTimer?.()
     const attempt =
       agent === undefined
         ? Promise.resolve().then(() => this.#giveUp(delivery, failure ?? unreachableFailure))
-        : this.#attempt(delivery, agent)
+        : this.#attemptDelivery(delivery, agent)
     this.#attempts.add(attempt)
     void attempt.then(() => this.#attempts.delete(attempt))
     return true
@@ -157,7 +157,7 @@ export class DirectSender {
       outgoing: {
         job: { type },
         settings,
-        waitsForRoom,
+        waitsForCapacity,
       },
       tried,
       isSingleTarget,
@@ -166,7 +166,7 @@ export class DirectSender {
     const chosen = known?.isAvailable === true && !tried.has(known.identity) ? known : undefined
     if (!isSingleTarget) return chosen
     const agent = chosen ?? this.choose(type, settings, ({ identity }) => !tried.has(identity))[0]
-    if (agent === undefined || !waitsForRoom || this.#hasCapacity(agent) || !canUseAnyAgent(delivery)) return agent
+    if (agent === undefined || !waitsForCapacity || this.#hasCapacity(agent) || !canUseAnyAgent(delivery)) return agent
     return this.choose(type, settings, (other) => this.#hasCapacity(other) && !tried.has(other.identity))[0] ?? agent
   }
 
@@ -175,13 +175,13 @@ export class DirectSender {
   }
 
   /** Never rejects. */
-  async #attempt(delivery: Delivery, agent: KnownAgent): Promise<void> {
+  async #attemptDelivery(delivery: Delivery, agent: KnownAgent): Promise<void> {
     const { outgoing } = delivery
     let isAccepted = false
     let error: CallError | undefined
     agent.outstanding++
     try {
-      await this.#call(outgoing, agent, () => {
+      await this.#callAgent(outgoing, agent, () => {
         isAccepted = true
         agent.room.recordAccepted(agent.outstanding)
         this.#backlog.retrySoon()
@@ -202,7 +202,7 @@ export class DirectSender {
     this.#handleAttemptFailure(delivery, agent, error)
   }
 
-  async #call(outgoing: OutgoingRequest, { identity, room }: KnownAgent, accepted: () => void): Promise<void> {
+  async #callAgent(outgoing: OutgoingRequest, { identity, room }: KnownAgent, accepted: () => void): Promise<void> {
     const { clock, stalls, requests, pushes } = this.#deps
     const { request, job, settings } = outgoing
     if (request instanceof Error) throw request
@@ -223,10 +223,11 @@ export class DirectSender {
       return outgoing.job.addError(agent.identity, error.cause as Error)
     const isBusy = error.code === 'ERR_BUSY'
     if (isBusy) agent.room.recordRejected(agent.outstanding)
-    const isGivenUp = isBusy && !outgoing.waitsForRoom && ++delivery.busyCount >= maxBusyAttempts
-    if (this.#isStopped || isGivenUp || !isNotStarted(error)) return this.#deps.failed(outgoing, agent.identity, error)
-    if (!isBusy || !outgoing.waitsForRoom) delivery.tried.add(agent.identity)
-    delivery.lastFailure = isBusy && outgoing.waitsForRoom ? undefined : error
+    const isGivenUp = isBusy && !outgoing.waitsForCapacity && ++delivery.busyCount >= maxBusyAttempts
+    if (this.#isStopped || isGivenUp || !isNotStarted(error))
+      return this.#deps.onFailure(outgoing, agent.identity, error)
+    if (!isBusy || !outgoing.waitsForCapacity) delivery.tried.add(agent.identity)
+    delivery.lastFailure = isBusy && outgoing.waitsForCapacity ? undefined : error
     this.#sendOrQueue(delivery, 'refused')
   }
 
@@ -234,7 +235,7 @@ export class DirectSender {
     cancelTimer?.()
     const isUnreachable = isSingleTarget && failure.code !== 'ERR_BUSY' && failure.code !== 'ERR_HANDLER'
     if (isUnreachable && !this.#isStopped) this.#deps.onUnreachable(outgoing, agent, failure)
-    else this.#deps.failed(outgoing, agent, failure)
+    else this.#deps.onFailure(outgoing, agent, failure)
   }
 }
 

@@ -35,9 +35,9 @@ export interface JobDeps<T> {
   readonly callback: Callback<T> | undefined
   readonly handler: IntermediateHandler | Readonly<Record<string, IntermediateHandler>> | undefined
   /** Reports an exception thrown by the callback or a handler. */
-  readonly failed: (error: unknown) => void
+  readonly onError: (error: unknown) => void
   /** Called once, when the job is complete. */
-  readonly completed: () => void
+  readonly onComplete: () => void
 }
 
 /** Tracks a request until every agent has either responded or been reported as missing. */
@@ -63,7 +63,7 @@ export class Job<T = unknown> {
   readonly intermediate_state: Record<string, Record<string, unknown[]>> = {}
   readonly #deps: JobDeps<T>
   /** Callbacks run in their request's async context, even when triggered by a timer that all requests share. */
-  readonly #context = new AsyncResource('telepathine:job')
+  readonly #asyncContext = new AsyncResource('telepathine:job')
   #intermediateCount = 0
   #isCompleted = false
 
@@ -106,7 +106,7 @@ export class Job<T = unknown> {
     const handler = this.#getHandler(key)
     if (handler === undefined) return
     const args = handler.length === 1 || handler.length === 2 ? [value, this] : [key, agent, value, this]
-    this.#call(handler, args)
+    this.#invokeCallback(handler, args)
   }
 
   /** @internal */
@@ -132,8 +132,8 @@ export class Job<T = unknown> {
     if (at !== -1) this.targets.splice(at, 1)
     if (this.targets.length > 0 || this.#isCompleted) return
     this.#isCompleted = true
-    this.#deps.completed()
-    if (this.#deps.callback !== undefined) this.#call(this.#deps.callback, [this.results, this])
+    this.#deps.onComplete()
+    if (this.#deps.callback !== undefined) this.#invokeCallback(this.#deps.callback, [this.results, this])
   }
 
   #getHandler(key: string): IntermediateHandler | undefined {
@@ -142,11 +142,11 @@ export class Job<T = unknown> {
     return Object.hasOwn(handler, key) ? handler[key] : handler['*']
   }
 
-  #call(run: (...values: never[]) => unknown, values: readonly unknown[]): void {
+  #invokeCallback(run: (...values: never[]) => unknown, values: readonly unknown[]): void {
     try {
-      Promise.resolve(this.#context.runInAsyncScope(() => run(...(values as never[])))).catch(this.#deps.failed)
+      Promise.resolve(this.#asyncContext.runInAsyncScope(() => run(...(values as never[])))).catch(this.#deps.onError)
     } catch (error) {
-      this.#deps.failed(error)
+      this.#deps.onError(error)
     }
   }
 }

@@ -29,9 +29,9 @@ import { QueueSender } from './queue-sender.js'
 import { AgentSelector } from './selectors.js'
 import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
 import { encodeRequest } from '../wire.js'
-import { LayerShutdown, graceOfRepeatedStop } from '../../peer/shutdown/layer-shutdown.js'
+import { LayerShutdown, parseRepeatedStopGrace } from '../../peer/shutdown/layer-shutdown.js'
 import { getDispatcherInternals } from '../../work/dispatcher.js'
-import { reportAborted } from '../../peer/shutdown/aborted.js'
+import { reportAbortedWork } from '../../peer/shutdown/aborted.js'
 
 /** Callbacks that a {@link Mapper} invokes as agents come and go. */
 export interface MapperCallbacks {
@@ -79,7 +79,7 @@ export interface MapperOptions {
 /** Maximum size of an encoded request, which is the same as for a dispatcher's calls. */
 const maxRequestBytes = 64 << 20
 
-const mapperStopped: DeliveryFailure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
+const mapperStoppedFailure: DeliveryFailure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
 
 /**
  * Routes requests to agents. A mapper tracks the reachable agents, their routes and their load, and selects among them
@@ -97,13 +97,13 @@ export class Mapper {
   readonly #registry: AgentRegistry
   readonly #random: Random
   readonly #reporter: PeerErrorReporter
-  readonly #pending: PendingRequests
-  readonly #stalls: StallDetector
-  readonly #sender: DirectSender
-  readonly #offline: OfflineQueue<OutgoingRequest>
-  readonly #queued: QueueSender
+  readonly #pendingRequests: PendingRequests
+  readonly #stallDetector: StallDetector
+  readonly #directSender: DirectSender
+  readonly #offlineQueue: OfflineQueue<OutgoingRequest>
+  readonly #queueSender: QueueSender
   readonly #unobserve: () => void
-  readonly #unregister: () => void
+  readonly #removeShutdownHooks: () => void
   readonly #shutdown: LayerShutdown
   #isOpen = false
   #isStopped = false
@@ -121,57 +121,61 @@ export class Mapper {
     this.#peer = peer
     const { queue, redeliveryMs, agentTimeoutMs } = this.#settings
     const { clock, random } = this.#port
-    const failed = (outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void =>
-      this.#fail(outgoing, agent, failure)
+    const onFailure = (outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void =>
+      this.#failRequest(outgoing, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
     // Pushes need no limit here, because the agents' capacity bounds them.
     const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
     for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.detach()
     this.#random = random.fork('nanite')
     this.#reporter = new PeerErrorReporter(peer)
-    this.#pending = new PendingRequests(clock)
-    this.#queued = new QueueSender({ clock, work, pending: this.#pending, failed })
-    this.#offline = new OfflineQueue(clock, redeliveryMs, (outgoing) => outsideRequest(() => this.#redeliver(outgoing)))
+    this.#pendingRequests = new PendingRequests(clock)
+    this.#queueSender = new QueueSender({ clock, work, pending: this.#pendingRequests, onFailure })
+    this.#offlineQueue = new OfflineQueue(clock, redeliveryMs, (outgoing) =>
+      outsideRequest(() => this.#redeliver(outgoing)),
+    )
     this.#registry = new AgentRegistry(peer, this.#port, agentTimeoutMs, {
-      registered: (agent) => this.#handleRegistered(agent),
-      unregistered: ({ identity }) => this.#notify('unregister', identity),
-      advertised: () => this.#agentsChanged(),
-      timedOut: ({ identity }) => this.#notify('timeout', identity) !== false,
+      onRegistered: (agent) => this.#handleRegistered(agent),
+      onUnregistered: ({ identity }) => this.#invokeCallback('unregister', identity),
+      onRoutesChanged: () => this.#handleAgentsChanged(),
+      onTimeout: ({ identity }) => this.#invokeCallback('timeout', identity) !== false,
     })
-    this.#stalls = new StallDetector(this.#port.coalescer)
-    this.#sender = new DirectSender({
+    this.#stallDetector = new StallDetector(this.#port.coalescer)
+    this.#directSender = new DirectSender({
       clock,
-      stalls: this.#stalls,
+      stalls: this.#stallDetector,
       registry: this.#registry,
       selector: new AgentSelector(this.#random),
       requests: work,
       pushes,
-      failed,
+      onFailure,
       onUnreachable: (outgoing, agent, failure) => this.#handleUnreachable(outgoing, agent, failure),
-      reopen: (outgoing) => this.#reopen(outgoing),
+      reopen: (outgoing) => this.#reopenPush(outgoing),
     })
     this.#unobserve = this.#port.observe({
-      started: () => this.#stalls.start(),
+      started: () => this.#stallDetector.start(),
       stopping: () => {
-        this.#stalls.stop()
+        this.#stallDetector.stop()
         queueMicrotask(() => this.#handlePeerStopped())
       },
     })
-    this.#unregister = this.#port.shutdown.add({
+    this.#removeShutdownHooks = this.#port.shutdown.add({
       // A pending request's callback runs outside any handler, and may make more calls.
-      hasWorkOutsideHandlers: () => this.#pending.size > 0,
+      hasWorkOutsideHandlers: () => this.#pendingRequests.size > 0,
       flush: () =>
-        this.#pending.hasReached('handed over') ? undefined : this.#pending.waitUntil('handed over', Infinity),
+        this.#pendingRequests.hasReached('handed over')
+          ? undefined
+          : this.#pendingRequests.waitUntil('handed over', Infinity),
       close: () => {
-        this.#pending.releaseWaiters()
+        this.#pendingRequests.releaseWaiters()
         return this.stop({ grace: 0 })
       },
     })
     this.#shutdown = new LayerShutdown(this.#port, {
-      hasWork: () => this.#pending.size > 0,
+      hasWork: () => this.#pendingRequests.size > 0,
       finishAndClose: () => this.#stop(),
       abortWork: () => {
-        this.#pending.releaseWaiters()
+        this.#pendingRequests.releaseWaiters()
         for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.endGracePeriods()
       },
     })
@@ -186,7 +190,7 @@ export class Mapper {
 
   /** The number of unfinished requests, plus pushes that haven't yet been accepted by an agent or the queue. */
   get pending(): number {
-    return this.#pending.size
+    return this.#pendingRequests.size
   }
 
   /** Returns the reachable agents in no particular order. Pass a route as `type` to list only agents that serve it. */
@@ -240,7 +244,7 @@ export class Mapper {
   request(type: string, ...given: readonly unknown[]): string | false {
     const { payload, how, callback } = parseRequestArguments<Callback>(given)
     const outgoing = this.#createRequest('request', type, payload, how, callback)
-    const started = this.#start(outgoing)
+    const started = this.#startRequest(outgoing)
     return started === true ? outgoing.job.token : started
   }
 
@@ -254,7 +258,7 @@ export class Mapper {
    *   {@link Mapper.request} throws.
    */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
-    return this.#start(this.#createRequest('push', type, payload, how))
+    return this.#startRequest(this.#createRequest('push', type, payload, how))
   }
 
   /**
@@ -263,7 +267,7 @@ export class Mapper {
    * Anything still pending is then reported with `ERR_STOPPED`.
    */
   stop(options?: StopOptions): Promise<void> {
-    if (this.#shutdown.stopped !== undefined) return this.#shutdown.stop(graceOfRepeatedStop(options))
+    if (this.#shutdown.stopped !== undefined) return this.#shutdown.stop(parseRepeatedStopGrace(options))
     const graceMs = parseGraceOption(options)
     if (graceMs !== undefined) this.#drainGoal = 'complete'
     return this.#shutdown.stop(graceMs, defaultGraceMs)
@@ -287,17 +291,17 @@ export class Mapper {
   async #stop(): Promise<void> {
     const [goal, { graceMs }] = [this.#drainGoal, this.#shutdown]
     this.#isStopped = true
-    if (graceMs > 0 && !this.#pending.hasReached(goal))
-      await awaited(this.#port.clock, this.#pending.waitUntil(goal, graceMs))
+    if (graceMs > 0 && !this.#pendingRequests.hasReached(goal))
+      await awaited(this.#port.clock, this.#pendingRequests.waitUntil(goal, graceMs))
     // Yield first, because a callback below may call `stop()` again, and must see that shutdown is already in progress.
     await Promise.resolve()
     this.#unobserve()
-    this.#unregister()
-    this.#stalls.stop()
+    this.#removeShutdownHooks()
+    this.#stallDetector.stop()
     this.#registry.close()
-    this.#queued.stop()
-    for (const outgoing of this.#offline.stop()) this.#fail(outgoing, '', mapperStopped)
-    await this.#sender.stop(mapperStopped)
+    this.#queueSender.stop()
+    for (const outgoing of this.#offlineQueue.stop()) this.#failRequest(outgoing, '', mapperStoppedFailure)
+    await this.#directSender.stop(mapperStoppedFailure)
   }
 
   #createRequest(
@@ -321,29 +325,37 @@ export class Mapper {
     const { timeoutMs = isPush ? Infinity : hasCallback ? settings.defaultTimeoutMs : undefined } = settings
     const dueAt = timeoutMs === undefined ? undefined : this.#port.clock.now() + timeoutMs
     const job = this.#createJob(type, token, settings, done)
-    return { isPush, hasCallback, request, settings, job, dueAt, waitsForRoom: isPush }
+    return { isPush, hasCallback, request, settings, job, dueAt, waitsForCapacity: isPush }
   }
 
   #createJob(type: string, token: string, { handler }: RequestSettings, callback?: Callback): Job {
-    const failed = (error: unknown): void => this.#reporter.report(error)
-    const job: Job = new Job({ token, type, callback, handler, failed, completed: () => this.#pending.delete(job) })
+    const onError = (error: unknown): void => this.#reporter.report(error)
+    const job: Job = new Job({
+      token,
+      type,
+      callback,
+      handler,
+      onError,
+      onComplete: () => this.#pendingRequests.delete(job),
+    })
     return job
   }
 
-  #start(outgoing: OutgoingRequest): true | false | 'offline' {
+  #startRequest(outgoing: OutgoingRequest): true | false | 'offline' {
     const { job, settings, request } = outgoing
-    if (settings.persistent) this.#queued.checkPersistent(settings)
-    const agents = settings.persistent ? [] : this.#sender.choose(job.type, settings)
+    if (settings.persistent) this.#queueSender.checkPersistent(settings)
+    const agents = settings.persistent ? [] : this.#directSender.choose(job.type, settings)
     if (agents.length === 0 && !settings.persistent && !settings.offlineFailsafe) return false
     if (outgoing.isPush && request instanceof Error) throw request
     const isOffline = agents.length === 0 && !settings.persistent
-    const isQueued = agents.length === 0 && this.#queued.canEnqueue(settings)
-    if (isOffline && !isQueued) this.#offline.checkCapacity()
-    if (outgoing.isPush || isOffline) this.#pending.checkCapacity()
-    this.#pending.add(outgoing)
-    if (agents.length > 0) this.#sender.deliver(outgoing, agents)
-    else if (request instanceof Error) queueMicrotask(() => this.#fail(outgoing, '', request as TelepathineError))
-    else if (isQueued) void this.#queued.add(outgoing)
+    const isQueued = agents.length === 0 && this.#queueSender.canEnqueue(settings)
+    if (isOffline && !isQueued) this.#offlineQueue.checkCapacity()
+    if (outgoing.isPush || isOffline) this.#pendingRequests.checkCapacity()
+    this.#pendingRequests.add(outgoing)
+    if (agents.length > 0) this.#directSender.deliver(outgoing, agents)
+    else if (request instanceof Error)
+      queueMicrotask(() => this.#failRequest(outgoing, '', request as TelepathineError))
+    else if (isQueued) void this.#queueSender.add(outgoing)
     else this.#waitForAgent(outgoing)
     return isOffline ? 'offline' : true
   }
@@ -351,27 +363,32 @@ export class Mapper {
   /** Holds a request in the offline queue until an agent appears or its deadline passes. */
   #waitForAgent(outgoing: OutgoingRequest): void {
     const { job, settings, dueAt = Infinity } = outgoing
-    outgoing.waitsForRoom = true
-    this.#pending.setInTransit(job, false)
-    this.#offline.add(outgoing, dueAt - this.#port.clock.now(), () => {
+    outgoing.waitsForCapacity = true
+    this.#pendingRequests.setInTransit(job, false)
+    this.#offlineQueue.add(outgoing, dueAt - this.#port.clock.now(), () => {
       if (settings.timeoutMs === undefined && this.#settings.timeoutMs === undefined) {
         const remedy = 'pass the timeout option, or timeout: 0 to wait indefinitely'
         const cause = `no agent served ${job.type} within the default timeout`
         this.#port.reporter.report({ code: 'ERR_TIMEOUT', subject: 'offline timeout', cause, remedy })
       }
-      this.#fail(outgoing, settings.target ?? '', { code: 'ERR_TIMEOUT', message: 'no agent served the route in time' })
+      this.#failRequest(outgoing, settings.target ?? '', {
+        code: 'ERR_TIMEOUT',
+        message: 'no agent served the route in time',
+      })
     })
   }
 
   /** Tries to send a request from the offline queue. Returns false if there is still no agent for it. */
   #redeliver(outgoing: OutgoingRequest): boolean {
     try {
-      const agents = this.#sender.choose(outgoing.job.type, outgoing.settings)
+      const agents = this.#directSender.choose(outgoing.job.type, outgoing.settings)
       if (agents.length === 0) return false
-      this.#pending.setInTransit(outgoing.job, outgoing.isPush)
-      this.#sender.deliver(outgoing, agents)
+      this.#pendingRequests.setInTransit(outgoing.job, outgoing.isPush)
+      this.#directSender.deliver(outgoing, agents)
     } catch (cause) {
-      queueMicrotask(() => this.#fail(outgoing, '', { code: 'ERR_HANDLER', message: 'the selector threw', cause }))
+      queueMicrotask(() =>
+        this.#failRequest(outgoing, '', { code: 'ERR_HANDLER', message: 'the selector threw', cause }),
+      )
     }
     return true
   }
@@ -380,29 +397,30 @@ export class Mapper {
   #handleUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
     const { job, settings, hasCallback, isPush } = outgoing
     if (!settings.offlineFailsafe) {
-      if (!isPush || failure !== unreachableFailure) return this.#fail(outgoing, agent, failure)
+      if (!isPush || failure !== unreachableFailure) return this.#failRequest(outgoing, agent, failure)
       // Keep waiting, so that a single stall or restart of the agent doesn't lose the whole backlog.
       job.removeTarget(agent)
       const ms = Math.min(this.#settings.agentTimeoutMs, (outgoing.dueAt ?? Infinity) - this.#port.clock.now())
-      return this.#offline.add(outgoing, ms, () => this.#fail(outgoing, agent, failure))
+      return this.#offlineQueue.add(outgoing, ms, () => this.#failRequest(outgoing, agent, failure))
     }
     job.removeTarget(agent)
     if (!hasCallback && !isPush && settings.timeoutMs === undefined) outgoing.dueAt = undefined
-    if (this.#port.isRunning && this.#queued.canEnqueue(settings)) void this.#queued.add(outgoing)
+    if (this.#port.isRunning && this.#queueSender.canEnqueue(settings)) void this.#queueSender.add(outgoing)
     else this.#waitForAgent(outgoing)
   }
 
   /** Makes a push pending again after an agent that had accepted it failed to finish it. */
-  #reopen(outgoing: OutgoingRequest): OutgoingRequest {
+  #reopenPush(outgoing: OutgoingRequest): OutgoingRequest {
     const reopened = { ...outgoing, job: this.#createJob(outgoing.job.type, outgoing.job.token, outgoing.settings) }
-    this.#pending.add(reopened)
+    this.#pendingRequests.add(reopened)
     return reopened
   }
 
-  #fail(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
+  #failRequest(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
     if (!outgoing.hasCallback) this.#reporter.report(toLostPushError(outgoing, agent, failure))
     else if (failure.code === 'ERR_HANDLER') this.#reporter.report(failure.cause)
-    if (outgoing.hasCallback && failure.code === 'ERR_STOPPED') reportAborted(this.#port, 'calls', outgoing.job.type, 1)
+    if (outgoing.hasCallback && failure.code === 'ERR_STOPPED')
+      reportAbortedWork(this.#port, 'calls', outgoing.job.type, 1)
     outgoing.job.addMissing(agent, failure.code)
   }
 
@@ -411,9 +429,9 @@ export class Mapper {
    */
   #handlePeerStopped(): void {
     const message = `${this.identity} was stopped`
-    this.#sender.abandonWaiting({ code: 'ERR_STOPPED', message })
-    this.#pending.releaseWaiters()
-    const { size } = this.#offline
+    this.#directSender.abandonWaiting({ code: 'ERR_STOPPED', message })
+    this.#pendingRequests.releaseWaiters()
+    const { size } = this.#offlineQueue
     if (size === 0 || this.#isStopped) return
     const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'
     const waiting = `${size} requests or pushes are waiting for an agent`
@@ -422,17 +440,17 @@ export class Mapper {
 
   #handleRegistered({ identity }: KnownAgent): void {
     // Agents discovered during the constructor are reported after it has returned.
-    if (this.#isOpen) this.#notify('register', identity)
-    else queueMicrotask(() => this.#notify('register', identity))
-    this.#agentsChanged()
+    if (this.#isOpen) this.#invokeCallback('register', identity)
+    else queueMicrotask(() => this.#invokeCallback('register', identity))
+    this.#handleAgentsChanged()
   }
 
-  #agentsChanged(): void {
-    this.#offline.retrySoon()
-    this.#sender.agentsChanged()
+  #handleAgentsChanged(): void {
+    this.#offlineQueue.retrySoon()
+    this.#directSender.handleAgentsChanged()
   }
 
-  #notify(what: 'register' | 'unregister' | 'timeout', identity: string): unknown {
+  #invokeCallback(what: 'register' | 'unregister' | 'timeout', identity: string): unknown {
     try {
       return outsideRequest(() => this.#settings.callbacks[what]?.(identity, this))
     } catch (error) {

@@ -10,12 +10,12 @@ const maxWaiting = 10_000
  */
 export class OfflineQueue<T> {
   /** Maps each item to the function that cancels its timer. */
-  readonly #waiting = new Map<T, () => void>()
+  readonly #waitingItems = new Map<T, () => void>()
   readonly #clock: Clock
   readonly #retryIntervalMs: number
   readonly #deliver: (item: T) => boolean
   #cancelTimer: (() => void) | undefined
-  #cancelSoon: (() => void) | undefined
+  #cancelImmediateRetry: (() => void) | undefined
 
   /** @param deliver returns false if there is still no agent. It must not modify the queue. */
   constructor(clock: Clock, retryIntervalMs: number, deliver: (item: T) => boolean) {
@@ -25,56 +25,56 @@ export class OfflineQueue<T> {
   }
 
   get size(): number {
-    return this.#waiting.size
+    return this.#waitingItems.size
   }
 
   /** @throws TelepathineError `ERR_OVERLOAD` if the queue is full */
   checkCapacity(): void {
-    if (this.#waiting.size < maxWaiting) return
+    if (this.#waitingItems.size < maxWaiting) return
     throw new TelepathineError('ERR_OVERLOAD', `at most ${maxWaiting} requests can wait for an agent`)
   }
 
   /** Adds an item. If it hasn't been delivered after `ms`, removes it and calls `onExpired`. */
   add(item: T, ms: number, onExpired: () => void): void {
-    this.#waiting.set(
+    this.#waitingItems.set(
       item,
       setLongTimeout(this.#clock, ms, () => {
-        this.#waiting.delete(item)
+        this.#waitingItems.delete(item)
         onExpired()
       }),
     )
-    this.#cancelTimer ??= this.#schedule()
+    this.#cancelTimer ??= this.#scheduleRetry()
   }
 
   /** Schedules a retry. Call this when an agent appears. */
   retrySoon(): void {
-    if (this.#waiting.size > 0) this.#cancelSoon ??= this.#clock.soon(() => this.#retry())
+    if (this.#waitingItems.size > 0) this.#cancelImmediateRetry ??= this.#clock.soon(() => this.#retry())
   }
 
   /** Stops retrying, and returns the waiting items. */
   stop(): T[] {
     this.#cancelTimer?.()
-    this.#cancelSoon?.()
-    for (const cancel of this.#waiting.values()) cancel()
-    const waiting = [...this.#waiting.keys()]
-    this.#waiting.clear()
+    this.#cancelImmediateRetry?.()
+    for (const cancel of this.#waitingItems.values()) cancel()
+    const waiting = [...this.#waitingItems.keys()]
+    this.#waitingItems.clear()
     return waiting
   }
 
-  #schedule(): () => void {
+  #scheduleRetry(): () => void {
     return this.#clock.after(this.#retryIntervalMs, () => {
       this.#cancelTimer = undefined
       this.#retry()
-      if (this.#waiting.size > 0) this.#cancelTimer ??= this.#schedule()
+      if (this.#waitingItems.size > 0) this.#cancelTimer ??= this.#scheduleRetry()
     })
   }
 
   #retry(): void {
-    this.#cancelSoon = undefined
-    for (const [item, cancel] of this.#waiting) {
+    this.#cancelImmediateRetry = undefined
+    for (const [item, cancel] of this.#waitingItems) {
       if (!this.#deliver(item)) continue
       cancel()
-      this.#waiting.delete(item)
+      this.#waitingItems.delete(item)
     }
   }
 }

@@ -25,7 +25,7 @@ export interface OutgoingRequest {
    * Whether to wait if the agent is at capacity. True for pushes, and for requests that were in the offline queue.
    * Other requests fail with `ERR_BUSY`.
    */
-  waitsForRoom: boolean
+  waitsForCapacity: boolean
 }
 
 /** Why a request failed on one agent. */

@@ -21,38 +21,38 @@ export type DrainGoal = 'handed over' | 'complete'
 export class PendingRequests {
   readonly #clock: Clock
   /** The size of each request, in bytes. */
-  readonly #sizes = new Map<Job, number>()
+  readonly #requestSizes = new Map<Job, number>()
   /** Requests on their way to an agent or to the queue. Once they arrive, they run even without the mapper. */
   readonly #inTransit = new Set<Job>()
   readonly #waiters = new Set<{ readonly goal: DrainGoal; end(): void }>()
-  #bytes = 0
+  #totalBytes = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
   get size(): number {
-    return this.#sizes.size
+    return this.#requestSizes.size
   }
 
   /** @throws TelepathineError `ERR_OVERLOAD` */
   checkCapacity(): void {
-    if (this.size < maxPendingRequests && this.#bytes < maxPendingBytes) return
+    if (this.size < maxPendingRequests && this.#totalBytes < maxPendingBytes) return
     const rule = `a mapper holds at most ${maxPendingRequests} requests and pushes, totaling ${maxPendingBytes} bytes`
     const remedy = 'wait until mapper.pending is lower'
-    throw new TelepathineError('ERR_OVERLOAD', `${rule}, got ${this.size} with ${this.#bytes}; ${remedy}`)
+    throw new TelepathineError('ERR_OVERLOAD', `${rule}, got ${this.size} with ${this.#totalBytes}; ${remedy}`)
   }
 
   add({ job, request, isPush }: OutgoingRequest): void {
     const bytes = request instanceof Error ? 0 : request.bytes.length
-    this.#sizes.set(job, bytes)
-    this.#bytes += bytes
+    this.#requestSizes.set(job, bytes)
+    this.#totalBytes += bytes
     this.setInTransit(job, isPush)
   }
 
   delete(job: Job): void {
-    this.#bytes -= this.#sizes.get(job) ?? 0
-    this.#sizes.delete(job)
+    this.#totalBytes -= this.#requestSizes.get(job) ?? 0
+    this.#requestSizes.delete(job)
     this.setInTransit(job, false)
   }
 
@@ -63,7 +63,7 @@ export class PendingRequests {
   }
 
   hasReached(goal: DrainGoal): boolean {
-    return (goal === 'complete' ? this.#sizes : this.#inTransit).size === 0
+    return (goal === 'complete' ? this.#requestSizes : this.#inTransit).size === 0
   }
 
   /** Resolves when the goal is reached, or after `ms`. */

@@ -11,14 +11,14 @@ export interface QueueSenderDeps {
   readonly clock: Clock
   readonly work: Dispatcher
   readonly pending: PendingRequests
-  failed(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
+  onFailure(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
 }
 
 /** Sends a mapper's requests through the durable queue. */
 export class QueueSender {
   readonly #deps: QueueSenderDeps
   /** Requests that are awaiting an outcome, each with the controller that aborts the wait. */
-  readonly #awaiting = new Map<OutgoingRequest, AbortController>()
+  readonly #awaitingOutcome = new Map<OutgoingRequest, AbortController>()
 
   constructor(deps: QueueSenderDeps) {
     this.#deps = deps
@@ -43,10 +43,10 @@ export class QueueSender {
     const { job, request, settings, dueAt = Infinity } = outgoing
     const remainingMs = dueAt - clock.now()
     const controller = new AbortController()
-    this.#awaiting.set(outgoing, controller)
+    this.#awaitingOutcome.set(outgoing, controller)
     pending.setInTransit(job, true)
     const cancelTimer = setLongTimeout(clock, remainingMs, () =>
-      this.#fail(outgoing, '', 'ERR_TIMEOUT', 'the timeout has expired'),
+      this.#failRequest(outgoing, '', 'ERR_TIMEOUT', 'the timeout has expired'),
     )
     // Only the request's own timeout expires the stored job. The mapper's default timeout just ends the wait for the
     // outcome.
@@ -55,16 +55,16 @@ export class QueueSender {
       const options = expires ? { expiresAt: clock.wall() + remainingMs } : {}
       const stored = await work.enqueue(queueJobName(job.type), request, options)
       pending.setInTransit(job, false)
-      if (!outgoing.hasCallback && this.#awaiting.has(outgoing)) {
+      if (!outgoing.hasCallback && this.#awaitingOutcome.has(outgoing)) {
         job.addResult('', undefined)
         // A push's outcome needs to be awaited only if the push can expire.
-        if (!expires) return void this.#awaiting.delete(outgoing)
+        if (!expires) return void this.#awaitingOutcome.delete(outgoing)
       }
       this.#handleOutcome(outgoing, await work.outcome(stored, { timeout: Infinity, signal: controller.signal }))
     } catch (error) {
       const { code, peer = '', cause, message } = error as CallError
-      if (code !== 'ERR_HANDLER') this.#fail(outgoing, peer, code, message)
-      else if (this.#awaiting.delete(outgoing)) job.addError(peer, cause as Error)
+      if (code !== 'ERR_HANDLER') this.#failRequest(outgoing, peer, code, message)
+      else if (this.#awaitingOutcome.delete(outgoing)) job.addError(peer, cause as Error)
     } finally {
       cancelTimer()
     }
@@ -72,13 +72,14 @@ export class QueueSender {
 
   /** Stops waiting for outcomes. Stored requests remain in the queue. */
   stop(): void {
-    for (const outgoing of this.#awaiting.keys()) this.#fail(outgoing, '', 'ERR_STOPPED', 'the mapper was stopped')
+    for (const outgoing of this.#awaitingOutcome.keys())
+      this.#failRequest(outgoing, '', 'ERR_STOPPED', 'the mapper was stopped')
   }
 
   #handleOutcome(outgoing: OutgoingRequest, stored: unknown): void {
     const outcome = decodeOutcome(stored)
-    if (outcome === undefined) return this.#fail(outgoing, '', 'ERR_VALUE', 'the outcome is invalid')
-    if (!this.#awaiting.delete(outgoing)) return
+    if (outcome === undefined) return this.#failRequest(outgoing, '', 'ERR_VALUE', 'the outcome is invalid')
+    if (!this.#awaitingOutcome.delete(outgoing)) return
     const { identity, result, error } = outcome
     if (error === undefined) return outgoing.job.addResult(identity, result)
     const remote = { ...error, code: undefined, data: undefined, stack: undefined }
@@ -88,10 +89,10 @@ export class QueueSender {
   /**
    * A failed request may still be in the queue. A push that is known to be stored isn't reported as lost at shutdown.
    */
-  #fail(outgoing: OutgoingRequest, agent: string, code: DeliveryFailure['code'], message: string): void {
-    this.#awaiting.get(outgoing)?.abort()
+  #failRequest(outgoing: OutgoingRequest, agent: string, code: DeliveryFailure['code'], message: string): void {
+    this.#awaitingOutcome.get(outgoing)?.abort()
     const isSafe = outgoing.job.completed && code === 'ERR_STOPPED'
-    if (this.#awaiting.delete(outgoing) && !isSafe)
-      this.#deps.failed(outgoing, agent, { code, message, maybeExecuted: true })
+    if (this.#awaitingOutcome.delete(outgoing) && !isSafe)
+      this.#deps.onFailure(outgoing, agent, { code, message, maybeExecuted: true })
   }
 }

@@ -3,7 +3,7 @@ import { choose, type Policy } from '../../work/routing/selection.js'
 import type { KnownAgent } from './agent-registry.js'
 import type { Candidate, Selector, SelectorName } from '../types.js'
 
-const policies: Readonly<Record<Exclude<SelectorName, 'all'>, Policy>> = {
+const policiesBySelector: Readonly<Record<Exclude<SelectorName, 'all'>, Policy>> = {
   least_loaded: 'least-loaded',
   random: 'random',
   rr: 'round-robin',
@@ -14,7 +14,7 @@ const maxRoundRobinRoutes = 1_024
 
 /** Whether a value is the name of a built-in selector. */
 export function isSelectorName(name: unknown): name is SelectorName {
-  return typeof name === 'string' && (name === 'all' || Object.hasOwn(policies, name))
+  return typeof name === 'string' && (name === 'all' || Object.hasOwn(policiesBySelector, name))
 }
 
 /** Selects among the agents that serve a route. */
@@ -31,7 +31,7 @@ export class AgentSelector {
   choose(selector: SelectorName | Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
     if (selector === 'all') return candidates
     if (typeof selector === 'function') return applySelector(selector, type, candidates)
-    const chosen = choose(policies[selector], candidates, this.#random, () => this.#nextRoundRobinIndex(type))
+    const chosen = choose(policiesBySelector[selector], candidates, this.#random, () => this.#nextRoundRobinIndex(type))
     return chosen === undefined ? [] : [chosen]
   }
 

@@ -10,7 +10,7 @@ const lookupTtlMs = 10_000
 const maxWaitingDatagrams = 64
 
 /** How long an address without a route is avoided, in ms. */
-const avoidMs = 60_000
+const avoidUnroutableMs = 60_000
 
 /** Where to send frames and datagrams for a peer or seed. */
 export interface Destination extends Address {
@@ -22,15 +22,15 @@ export interface Destination extends Address {
 
 /** Finds the host and port for a peer name: applies the address map, and picks an address for a DNS name. */
 export class AddressBook {
-  readonly #map: (address: Address) => Address
+  readonly #applyAddressMap: (address: Address) => Address
   readonly #destinations = new Map<string, Destination | undefined>()
   /** Addresses without a route, and until when to avoid them. */
-  readonly #avoided = new Map<string, number>()
+  readonly #avoidedUntil = new Map<string, number>()
   readonly #resolver: HostResolver
 
   /** @throws TelepathineError `ERR_ADDRESS` for a malformed address map */
   constructor(addressMap: Readonly<Record<string, string>>, resolver = hostResolver) {
-    this.#map = createAddressMapper(addressMap)
+    this.#applyAddressMap = createAddressMapper(addressMap)
     this.#resolver = resolver
   }
 
@@ -58,21 +58,21 @@ export class AddressBook {
       const ipv4 = addresses.filter((each) => each.family === 4)
       const usable = family === 4 ? ipv4 : [...ipv4, ...addresses.filter((each) => each.family === 6)]
       const now = performance.now()
-      const best = usable.find(({ address }) => !((this.#avoided.get(address) ?? 0) > now)) ?? usable[0]
+      const best = usable.find(({ address }) => !((this.#avoidedUntil.get(address) ?? 0) > now)) ?? usable[0]
       found(best?.address)
     })
   }
 
   /** Temporarily prefers a host's other addresses, after the OS has reported that there is no route to this one. */
   avoid(address: string): void {
-    if (this.#avoided.size >= maxCacheEntries) this.#avoided.clear()
-    this.#avoided.set(address, performance.now() + avoidMs)
+    if (this.#avoidedUntil.size >= maxCacheEntries) this.#avoidedUntil.clear()
+    this.#avoidedUntil.set(address, performance.now() + avoidUnroutableMs)
   }
 
   #parse(to: string): Destination | undefined {
     try {
       const address = parseAddress(to, 1)
-      const { host, port } = this.#map(address)
+      const { host, port } = this.#applyAddressMap(address)
       return { host, port, family: ipFamily(host), name: formatAddress(address.host, address.port) }
     } catch {
       return undefined

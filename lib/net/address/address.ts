@@ -1,8 +1,8 @@
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { describeValue, excerpt, invalidArgument } from '../../common/arguments.js'
+import { describeValue, redactAndTruncate, invalidArgument } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
-import { redactLogin, registerKeysIn } from '../../common/secrets.js'
+import { redactLogin, registerSecretsInHost } from '../../common/secrets.js'
 
 /** The address of a socket. */
 export interface Address {
@@ -131,13 +131,14 @@ function parseNameOrIPv4(text: string): string | undefined {
   if (isIPv4(text)) return text
   const name = text.toLowerCase().replace(/\.$/, '')
   const labels = name.split('.')
-  const fit = labels.every((label) => /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/.test(label))
-  if (!fit || name.length > 253) return undefined
-  if (name !== text) registerKeysIn(text)
+  const hasValidLabels = labels.every((label) => /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/.test(label))
+  if (!hasValidLabels || name.length > 253) return undefined
+  if (name !== text) registerSecretsInHost(text)
   return /^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '') ? undefined : name
 }
 
 function invalidAddressError(what: string, rule: string, value: unknown): TelepathineError {
-  const got = typeof value === 'string' ? JSON.stringify(excerpt(redactLogin(value), 300)) : describeValue(value)
+  const got =
+    typeof value === 'string' ? JSON.stringify(redactAndTruncate(redactLogin(value), 300)) : describeValue(value)
   return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
 }

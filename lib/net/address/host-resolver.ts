@@ -57,7 +57,7 @@ export class HostResolver {
    * old. It receives an error if `maxWaiting` callers are already waiting for the same name.
    */
   find(host: string, maxAgeMs: number, maxWaiting: number, callback: HostCallback): void {
-    const entry = this.#entries.get(host) ?? this.#add(host)
+    const entry = this.#entries.get(host) ?? this.#addEntry(host)
     if (entry === undefined) return callback(notFoundError(host), [])
     if (entry.waiting !== undefined) {
       if (entry.waiting.length < maxWaiting) entry.waiting.push(callback)
@@ -93,7 +93,7 @@ export class HostResolver {
     })
   }
 
-  #add(host: string): HostEntry | undefined {
+  #addEntry(host: string): HostEntry | undefined {
     if (this.#entries.size >= maxCachedNames) {
       for (const [each, { waiting }] of this.#entries) if (waiting === undefined) this.#entries.delete(each)
       if (this.#entries.size >= maxCachedNames) return undefined
@@ -118,7 +118,7 @@ export const hostResolver = new HostResolver()
 const dialCacheTtlMs = 1_000
 
 /** Resolves a hostname to all of its IP addresses, using the same cache as connections. */
-export function addressesOf(host: string, resolver = hostResolver): Promise<string[]> {
+export function resolveHostAddresses(host: string, resolver = hostResolver): Promise<string[]> {
   return new Promise((resolve, reject) => {
     resolver.find(host, dialCacheTtlMs, Infinity, (error, addresses) => {
       if (error === null) resolve(addresses.map(({ address }) => address))

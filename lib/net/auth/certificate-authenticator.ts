@@ -11,14 +11,14 @@ export class CertificateAuthenticator implements Authenticator {
   readonly #certificates: Certificates
   readonly #handshakes: TlsHandshakes
   /** The authority in use when each connection was authenticated. */
-  readonly #authorities = new WeakMap<Socket, string>()
+  readonly #authorityBySocket = new WeakMap<Socket, string>()
 
   constructor(certificates: Certificates, handshakeMs: number) {
     this.#certificates = certificates
     // Let TLS accept any certificate and check the result in `accept`, because only there is the reason for a failure
     // available.
     const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: handshakeMs }
-    this.#handshakes = new TlsHandshakes({ ...certificates.context, ...options }, explain)
+    this.#handshakes = new TlsHandshakes({ ...certificates.context, ...options }, certificateErrorReason)
   }
 
   dial(where: TcpNetConnectOpts): TLSSocket {
@@ -30,7 +30,7 @@ export class CertificateAuthenticator implements Authenticator {
       ...strictTlsOptions,
       checkServerIdentity: () => undefined,
     })
-    this.#authorities.set(tls, this.#certificates.authority)
+    this.#authorityBySocket.set(tls, this.#certificates.authority)
     return tls
   }
 
@@ -43,11 +43,11 @@ export class CertificateAuthenticator implements Authenticator {
     this.#handshakes.start(socket, {
       accepted: (tls) => {
         if (tls.authorized) {
-          this.#authorities.set(tls, this.#certificates.authority)
+          this.#authorityBySocket.set(tls, this.#certificates.authority)
           handlers.accepted(tls)
         } else {
           tls.destroy()
-          handlers.rejected(explain(String(tls.authorizationError)), 'security')
+          handlers.rejected(certificateErrorReason(String(tls.authorizationError)), 'security')
         }
       },
       rejected: (reason, cause) => handlers.rejected(reason, cause),
@@ -59,7 +59,8 @@ export class CertificateAuthenticator implements Authenticator {
   }
 
   rejectionReason(socket: TLSSocket, name?: string): string | undefined {
-    if (this.#authorities.get(socket) !== this.#certificates.authority) return 'certificate from a previous authority'
+    if (this.#authorityBySocket.get(socket) !== this.#certificates.authority)
+      return 'certificate from a previous authority'
     if (name === undefined) return undefined
     // Avoid `getPeerX509Certificate`, because on the dialing side, Node.js 20 returns its result only once.
     const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
@@ -69,10 +70,10 @@ export class CertificateAuthenticator implements Authenticator {
 
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsErrorCode(error)
-    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && explain(code)
+    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && certificateErrorReason(code)
   }
 }
 
-function explain(code: string): string {
+function certificateErrorReason(code: string): string {
   return `certificate rejected: ${code}`
 }

@@ -27,13 +27,13 @@ export class CertificateSignatures implements SignatureProvider {
 
   signer(): Signer {
     const { chain, key } = this.#certificates
-    return { certificate: chain, sign: (statement) => sign(digestFor(key), statement, key) }
+    return { certificate: chain, sign: (statement) => sign(digestAlgorithmFor(key), statement, key) }
   }
 
   /** The certificate must be valid at the start of the incarnation. It may expire or be replaced later. */
   trust(certificate: Uint8Array, name: string, incarnation: number): Verifier | undefined {
     try {
-      const chain = unpack(certificate)
+      const chain = unpackChain(certificate)
       const [own] = chain
       if (own === undefined || !isValidForHost(own, parseAddress(name).host)) return undefined
       if (countTlsRoles(own) === 0) return undefined
@@ -41,7 +41,7 @@ export class CertificateSignatures implements SignatureProvider {
       if (path?.certificates.every((each) => isValidAt(each, incarnation, clockSkewAllowanceMs)) !== true)
         return undefined
       const key = own.publicKey
-      return (statement, signature) => verify(digestFor(key), statement, key, signature)
+      return (statement, signature) => verify(digestAlgorithmFor(key), statement, key, signature)
     } catch {
       return undefined
     }
@@ -51,8 +51,10 @@ export class CertificateSignatures implements SignatureProvider {
     if (this.#certificates.invalidReason(wallMs) !== undefined) return false
     const { chain, authorities } = this.#certificates
     return (
-      findCertificationPath(unpack(certificate), findCertificationPath(unpack(chain), authorities)?.issuers ?? []) ===
-      undefined
+      findCertificationPath(
+        unpackChain(certificate),
+        findCertificationPath(unpackChain(chain), authorities)?.issuers ?? [],
+      ) === undefined
     )
   }
 
@@ -73,7 +75,7 @@ export class CertificateSignatures implements SignatureProvider {
 }
 
 /** Parses the format of {@link Certificates.chain}. */
-function unpack(bytes: Uint8Array): X509Certificate[] {
+function unpackChain(bytes: Uint8Array): X509Certificate[] {
   const chain: X509Certificate[] = []
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   for (let at = 0; at < buffer.length && chain.length <= maxIntermediates;) {
@@ -85,6 +87,6 @@ function unpack(bytes: Uint8Array): X509Certificate[] {
 }
 
 /** Returns the digest algorithm for a key, or undefined for Ed25519 and Ed448, which have one built in. */
-function digestFor(key: KeyObject): string | undefined {
+function digestAlgorithmFor(key: KeyObject): string | undefined {
   return key.asymmetricKeyType === 'ed25519' || key.asymmetricKeyType === 'ed448' ? undefined : 'sha256'
 }

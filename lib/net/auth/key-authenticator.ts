@@ -21,7 +21,7 @@ const tlsOptions: SecureContextOptions = {
   secureOptions: constants.SSL_OP_NO_TICKET,
 }
 
-const noCommonKey = 'no network key in common'
+const noCommonKeyReason = 'no network key in common'
 
 /** Accepts peers that have one of the cluster's pre-shared keys. */
 export class KeyAuthenticator implements Authenticator {
@@ -30,18 +30,18 @@ export class KeyAuthenticator implements Authenticator {
   readonly #context = createSecureContext(tlsOptions)
   readonly #handshakes: TlsHandshakes
   /** The key that authenticated each connection. */
-  readonly #keys = new WeakMap<Socket, NetworkKey>()
+  readonly #keyBySocket = new WeakMap<Socket, NetworkKey>()
 
   constructor(keyring: Keyring, handshakeMs: number) {
     this.#keyring = keyring
     const pskCallback = (socket: TLSSocket, identity: string): NodeJS.ArrayBufferView | null => {
       const key = keyring.identified(identity)
       if (key === undefined) return null
-      this.#keys.set(socket, key)
+      this.#keyBySocket.set(socket, key)
       return key.connections.export()
     }
     const options = { ...tlsOptions, pskCallback, handshakeTimeout: handshakeMs }
-    this.#handshakes = new TlsHandshakes(options, () => noCommonKey)
+    this.#handshakes = new TlsHandshakes(options, () => noCommonKeyReason)
   }
 
   dial(where: TcpNetConnectOpts): TLSSocket {
@@ -52,9 +52,9 @@ export class KeyAuthenticator implements Authenticator {
       secureContext: this.#context,
       pskCallback: () => ({ psk: key.connections.export(), identity: key.identity }),
       // Called only if the server presents a certificate instead of using the key.
-      checkServerIdentity: () => new Error(noCommonKey),
+      checkServerIdentity: () => new Error(noCommonKeyReason),
     })
-    this.#keys.set(tls, key)
+    this.#keyBySocket.set(tls, key)
     return tls
   }
 
@@ -68,13 +68,13 @@ export class KeyAuthenticator implements Authenticator {
 
   rejectionReason(socket: TLSSocket): string | undefined {
     // OpenSSL reports a handshake with a pre-shared key as a resumed session.
-    const key = socket.isSessionReused() ? this.#keys.get(socket) : undefined
-    if (key === undefined) return noCommonKey
+    const key = socket.isSessionReused() ? this.#keyBySocket.get(socket) : undefined
+    if (key === undefined) return noCommonKeyReason
     return this.#keyring.find(key.id) === undefined ? 'its network key was replaced' : undefined
   }
 
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsErrorCode(error)
-    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && noCommonKey
+    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && noCommonKeyReason
   }
 }

@@ -14,13 +14,13 @@ export interface NetworkKey {
 }
 
 /** Characters that files, shells and editors add around a key. */
-const quotes = [
+const quotePairs = [
   ['', ''],
   ['"', '"'],
   ["'", "'"],
   ['\uFEFF', ''],
 ] as const
-const endings = ['', '\n', '\r\n', '\r', ' ']
+const lineEndings = ['', '\n', '\r\n', '\r', ' ']
 
 /**
  * A cluster's pre-shared network keys. The first key is used to encrypt, and any of them can decrypt.
@@ -81,14 +81,14 @@ export class Keyring {
 /** Returns a key with every combination of quotes and line endings. */
 function keyVariants(key: string): string[] {
   const bare = trimSecret(key, 'network')
-  return quotes.flatMap(([before, after]) => endings.map((ending) => before + bare + after + ending))
+  return quotePairs.flatMap(([before, after]) => lineEndings.map((ending) => before + bare + after + ending))
 }
 
-const salt = 'telepathine network key, version 1'
+const hkdfSalt = 'telepathine network key, version 1'
 
 function deriveKeys(key: string, cluster: string): NetworkKey {
   const bytesFor = (purpose: string, length: number): Buffer =>
-    Buffer.from(hkdfSync('sha256', key, salt, `${purpose}\0${cluster}`, length))
+    Buffer.from(hkdfSync('sha256', key, hkdfSalt, `${purpose}\0${cluster}`, length))
   const id = bytesFor('id', 4)
   return {
     id: id.readUInt32BE(),

@@ -10,7 +10,7 @@ const windowLength = windowBits - 32
 const maxSenders = 32_768
 
 /** The recent sequence numbers of one sender. */
-interface Window {
+interface SlidingWindow {
   highest: number
   /** A bitmap with one bit per sequence number, at index `number` modulo {@link windowBits}. */
   readonly seen: Uint32Array
@@ -25,8 +25,8 @@ interface Window {
 export class ReplayFilter {
   readonly #rotationIntervalMs: number
   /** The senders seen since the last rotation. `#previous` holds those seen only in the period before. */
-  #recent = new Map<string, Window>()
-  #previous = new Map<string, Window>()
+  #recentSenders = new Map<string, SlidingWindow>()
+  #previousSenders = new Map<string, SlidingWindow>()
   #rotateAt: number
 
   constructor(rotationIntervalMs: number, now: number) {
@@ -36,14 +36,14 @@ export class ReplayFilter {
 
   /** Number of senders in memory. */
   get senders(): number {
-    return this.#recent.size + this.#previous.size
+    return this.#recentSenders.size + this.#previousSenders.size
   }
 
   /** Records a number from 0 to 2^32 - 1. Returns false if it was seen before, or is too old for the window. */
   isNew(sender: string, number: number, now: number): boolean {
-    if (now >= this.#rotateAt || this.#recent.size >= maxSenders) this.#rotate(now)
+    if (now >= this.#rotateAt || this.#recentSenders.size >= maxSenders) this.#rotate(now)
     const window = this.#getOrCreateWindow(sender, number)
-    if (number > window.highest) advance(window, number)
+    if (number > window.highest) advanceWindow(window, number)
     else if (window.highest - number >= windowLength) return false
     const word = (number % windowBits) >>> 5
     const bit = 1 << (number & 31)
@@ -53,25 +53,25 @@ export class ReplayFilter {
     return true
   }
 
-  #getOrCreateWindow(sender: string, number: number): Window {
-    const recent = this.#recent.get(sender)
+  #getOrCreateWindow(sender: string, number: number): SlidingWindow {
+    const recent = this.#recentSenders.get(sender)
     if (recent !== undefined) return recent
-    const window = this.#previous.get(sender) ?? { highest: number, seen: new Uint32Array(windowWords) }
-    this.#previous.delete(sender)
-    this.#recent.set(sender, window)
+    const window = this.#previousSenders.get(sender) ?? { highest: number, seen: new Uint32Array(windowWords) }
+    this.#previousSenders.delete(sender)
+    this.#recentSenders.set(sender, window)
     return window
   }
 
   /** Starts a new generation, evicting the senders that have been silent since the last rotation. */
   #rotate(now: number): void {
     this.#rotateAt = now + this.#rotationIntervalMs
-    this.#previous = this.#recent
-    this.#recent = new Map()
+    this.#previousSenders = this.#recentSenders
+    this.#recentSenders = new Map()
   }
 }
 
 /** Slides the window to a higher number, and clears the words that it reuses. */
-function advance(window: Window, number: number): void {
+function advanceWindow(window: SlidingWindow, number: number): void {
   const from = Math.floor(window.highest / 32)
   const steps = Math.min(windowWords, Math.floor(number / 32) - from)
   for (let i = 1; i <= steps; i++) window.seen[(from + i) % windowWords] = 0

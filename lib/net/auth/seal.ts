@@ -18,7 +18,7 @@ import { ReplayFilter } from './replay-filter.js'
  * Receivers detect replays by session and counter. A receiver that has just started has not seen them, so it relies on
  * the time in the datagram.
  */
-const magic = 0x73
+const magicByte = 0x73
 const sealVersion = versions.datagrams[1]
 const sessionOffset = 6
 const counterOffset = 14
@@ -40,29 +40,29 @@ const maxCounter = 2 ** 32 - 1
 /** Encrypts and authenticates the datagrams of a secured cluster. */
 export class Seal {
   readonly #keyring: Keyring
-  readonly #wall: () => number
-  readonly #replays: ReplayFilter
+  readonly #wallClock: () => number
+  readonly #replayFilter: ReplayFilter
   #session = randomBytes(8)
   #counter = 0
 
   /** @param wall returns unix time in ms */
   constructor(keyring: Keyring, wall: () => number = Date.now) {
     this.#keyring = keyring
-    this.#wall = wall
+    this.#wallClock = wall
     // Datagrams are accepted with a timestamp up to `maxClockSkewMs` in the past or future.
-    this.#replays = new ReplayFilter(2 * maxClockSkewMs, wall())
+    this.#replayFilter = new ReplayFilter(2 * maxClockSkewMs, wall())
   }
 
   /** Encrypts a message, given in parts. */
   seal(parts: readonly Uint8Array[]): Buffer {
     const { id, datagrams } = this.#keyring.first
     const header = Buffer.allocUnsafe(bodyOffset + timeBytes)
-    header[0] = magic
+    header[0] = magicByte
     header[1] = sealVersion
     header.writeUInt32BE(id, 2)
     header.set(this.#session, sessionOffset)
     header.writeUInt32BE(this.#nextCounter(), counterOffset)
-    header.writeUIntBE(this.#wall(), bodyOffset, timeBytes)
+    header.writeUIntBE(this.#wallClock(), bodyOffset, timeBytes)
     const cipher = createCipheriv('aes-256-gcm', datagrams, header.subarray(sessionOffset, bodyOffset))
     cipher.setAAD(header.subarray(0, sessionOffset))
     const body = cipher.update(Buffer.concat([header.subarray(bodyOffset), ...parts]))
@@ -72,7 +72,7 @@ export class Seal {
 
   /** Decrypts a datagram, or returns the reason for rejecting it. */
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
-    if (bytes.length < sealOverheadBytes || bytes[0] !== magic)
+    if (bytes.length < sealOverheadBytes || bytes[0] !== magicByte)
       return securityRejection('not sealed with a network key')
     if (bytes[1] !== sealVersion) return securityRejection('sealed with a different protocol version')
     const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
@@ -87,13 +87,13 @@ export class Seal {
     } catch {
       return securityRejection('sealed with a network key, but forged or corrupted')
     }
-    const now = this.#wall()
+    const now = this.#wallClock()
     const ageMs = now - body.readUIntBE(0, timeBytes)
     if (Math.abs(ageMs) > maxClockSkewMs) {
       return { cause: 'security:clock', reason: `replayed, or clocks differ: ${Math.round(Math.abs(ageMs) / 1_000)} s` }
     }
     const session = source.toString('latin1', sessionOffset, counterOffset)
-    const isNew = this.#replays.isNew(session, source.readUInt32BE(counterOffset), now)
+    const isNew = this.#replayFilter.isNew(session, source.readUInt32BE(counterOffset), now)
     return isNew ? body.subarray(timeBytes) : { cause: 'security:replay', reason: 'replayed' }
   }
 

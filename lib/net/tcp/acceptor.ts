@@ -5,7 +5,7 @@ import type { Authenticator } from '../auth/authenticator.js'
 import { offersNetworkKey } from '../auth/client-hello.js'
 import { ConnectionLimit, type ConnectionPermit } from './connection-limit.js'
 import type { SocketLimits } from '../limits.js'
-import { preamble, type SniffedProtocol, sniff, sniffShared } from './sniff.js'
+import { preamble, type SniffedProtocol, sniffProtocol, sniffSharedPort } from './sniff.js'
 import type { PortServer } from '../transport.js'
 
 /** Receives connections from an {@link Acceptor} once their protocol is known. */
@@ -40,7 +40,7 @@ const protocolRejections: Record<SniffedProtocol, RejectionReason> = {
   unknown: { cause: 'protocol', reason: 'not a peer' },
 }
 
-const empty = Buffer.alloc(0)
+const emptyBuffer = Buffer.alloc(0)
 const ignore = (): void => undefined
 
 /**
@@ -51,35 +51,35 @@ export class Acceptor {
   readonly #limits: SocketLimits
   readonly #authenticator: Authenticator | undefined
   readonly #handlers: AcceptorHandlers
-  readonly #connections: ConnectionLimit
+  readonly #connectionLimit: ConnectionLimit
   /**
    * Sockets whose protocol is unknown or whose TLS handshake is unfinished, each with the function that `close` calls
    * for it.
    */
-  readonly #pending = new Map<Socket, () => void>()
-  readonly #http = new Set<Socket>()
+  readonly #pendingSockets = new Map<Socket, () => void>()
+  readonly #httpSockets = new Set<Socket>()
 
   /** @param authenticator if set, must authenticate every non-HTTP connection */
   constructor(limits: SocketLimits, authenticator: Authenticator | undefined, handlers: AcceptorHandlers) {
     this.#limits = limits
     this.#authenticator = authenticator
     this.#handlers = handlers
-    this.#connections = new ConnectionLimit(limits)
+    this.#connectionLimit = new ConnectionLimit(limits)
   }
 
   /** Whether a connection has yet to reach its handler. */
   get hasPending(): boolean {
-    return this.#pending.size > 0
+    return this.#pendingSockets.size > 0
   }
 
   accept(socket: Socket): void {
     const { server } = this.#handlers
-    if (server !== undefined) return this.#detectShared(socket, server)
+    if (server !== undefined) return this.#detectOnSharedPort(socket, server)
     const permit = this.#admit(socket)
     if (permit === undefined) return
-    this.#detect(socket, sniff, {
+    this.#detectProtocol(socket, sniffProtocol, {
       detected: (protocol, head) => this.#route(socket, permit, protocol, head),
-      undecided: (head, cause) => this.#drop(socket, head, cause),
+      undecided: (head, cause) => this.#closeUnidentified(socket, head, cause),
     })
   }
 
@@ -87,7 +87,7 @@ export class Acceptor {
    * Detects the protocol on a shared port. Only peers count toward the limits, because a server may have many clients,
    * and they may stay silent for a long time.
    */
-  #detectShared(socket: Socket, server: PortServer): void {
+  #detectOnSharedPort(socket: Socket, server: PortServer): void {
     const isPeer = (hello: Uint8Array) => (this.#authenticator?.isPeerHello ?? offersNetworkKey)(hello)
     const serve = (head: Buffer): void => {
       if (socket.destroyed) return
@@ -96,7 +96,7 @@ export class Acceptor {
       if (head.length > 0) socket.unshift(head)
       server.accept(socket)
     }
-    const stopWaiting = this.#detect(socket, (bytes) => sniffShared(bytes, isPeer), {
+    const stopWaiting = this.#detectProtocol(socket, (bytes) => sniffSharedPort(bytes, isPeer), {
       detected: (protocol, head) => {
         if (protocol === 'client') return serve(head)
         server.forget(socket)
@@ -105,7 +105,7 @@ export class Acceptor {
         if (permit !== undefined) this.#route(socket, permit, protocol, head)
       },
       undecided: (head, cause) => {
-        if (head[0] === preamble[0]) this.#drop(socket, head, cause)
+        if (head[0] === preamble[0]) this.#closeUnidentified(socket, head, cause)
         else serve(head)
       },
     })
@@ -122,7 +122,7 @@ export class Acceptor {
     }
     const evict = (): void =>
       this.#reject(socket, 'slow to send its hello while the connection limit was reached', 'slow')
-    const permit = this.#connections.acquire(remoteHost(remoteAddress), evict)
+    const permit = this.#connectionLimit.acquire(remoteHost(remoteAddress), evict)
     if (typeof permit !== 'string') {
       socket.on('close', permit.release)
       return permit
@@ -133,8 +133,8 @@ export class Acceptor {
 
   #route(socket: Socket, permit: ConnectionPermit, protocol: SniffedProtocol, head: Buffer): void {
     if (protocol === 'http' && this.#handlers.http !== undefined) {
-      this.#http.add(socket)
-      socket.on('close', () => this.#http.delete(socket))
+      this.#httpSockets.add(socket)
+      socket.on('close', () => this.#httpSockets.delete(socket))
       this.#handlers.http(socket, head)
     } else if (protocol === 'tls' && this.#authenticator !== undefined) {
       socket.unshift(head)
@@ -149,30 +149,34 @@ export class Acceptor {
   }
 
   #authenticate(authenticator: Authenticator, socket: Socket, permit: ConnectionPermit): void {
-    this.#pending.set(socket, () => socket.destroy())
+    this.#pendingSockets.set(socket, () => socket.destroy())
     authenticator.accept(socket, {
       accepted: (tls) => {
-        this.#pending.delete(socket)
+        this.#pendingSockets.delete(socket)
         this.#handlers.peer(tls, permit.markIdentified)
       },
-      rejected: (reason, cause) => this.#pending.has(socket) && this.#reject(socket, reason, cause),
+      rejected: (reason, cause) => this.#pendingSockets.has(socket) && this.#reject(socket, reason, cause),
     })
-    socket.on('close', () => this.#pending.delete(socket))
+    socket.on('close', () => this.#pendingSockets.delete(socket))
   }
 
   /** Closes pending connections, except that a server sharing the port receives those that may be its clients. */
   close(): void {
-    for (const end of this.#pending.values()) end()
+    for (const end of this.#pendingSockets.values()) end()
   }
 
   /** Closes the connections that speak HTTP. */
   closeHTTP(): void {
-    for (const socket of this.#http) socket.destroy()
+    for (const socket of this.#httpSockets) socket.destroy()
   }
 
   /** Reads until the first bytes reveal the protocol. Returns a function that stops waiting before the timeout. */
-  #detect<P>(socket: Socket, find: (bytes: Uint8Array) => P | undefined, handlers: DetectionHandlers<P>): () => void {
-    let head: Buffer = empty
+  #detectProtocol<P>(
+    socket: Socket,
+    find: (bytes: Uint8Array) => P | undefined,
+    handlers: DetectionHandlers<P>,
+  ): () => void {
+    let head: Buffer = emptyBuffer
     let isWaiting = true
     const data = (bytes: Buffer): void => {
       head = head.length === 0 ? bytes : Buffer.concat([head, bytes])
@@ -195,11 +199,11 @@ export class Acceptor {
     const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloTimeoutMs).unref()
     const stop = (): void => {
       isWaiting = false
-      this.#pending.delete(socket)
+      this.#pendingSockets.delete(socket)
       clearTimeout(timer)
       socket.off('data', data).off('end', end).off('close', stop)
     }
-    this.#pending.set(socket, () => abandon('closing'))
+    this.#pendingSockets.set(socket, () => abandon('closing'))
     socket.on('data', data).on('end', end).on('close', stop)
     // Without this listener, an error would crash the process if it occurred before the next handler adds its own.
     socket.on('error', ignore)
@@ -210,7 +214,7 @@ export class Acceptor {
    * Closes an unidentified connection. Silent ones aren't reported, because port scans and health checks connect
    * without sending anything.
    */
-  #drop(socket: Socket, head: Buffer, cause: AbandonReason): void {
+  #closeUnidentified(socket: Socket, head: Buffer, cause: AbandonReason): void {
     if (head.length > 0 && cause === 'late')
       this.#reject(socket, `no hello within ${this.#limits.helloTimeoutMs} ms`, 'slow')
     else socket.destroy()
@@ -218,7 +222,7 @@ export class Acceptor {
 
   #reject(socket: Socket, reason: string, cause: RejectionCause): void {
     const from = formatAddress(remoteHost(socket.remoteAddress), socket.remotePort ?? 0)
-    this.#pending.delete(socket)
+    this.#pendingSockets.delete(socket)
     socket.destroy()
     this.#handlers.rejected(from, reason, cause)
   }

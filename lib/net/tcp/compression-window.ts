@@ -23,19 +23,19 @@ export class CompressionWindow {
     return this.#unackedSent >= maxUnackedBytes
   }
 
-  sent(bytes: number): void {
+  recordSent(bytes: number): void {
     this.#unackedSent += bytes
   }
 
   /** Handles an acknowledgment, and returns whether the sender can now resume. */
-  acknowledged(): boolean {
+  handleAck(): boolean {
     const wasFull = this.isFull
     this.#unackedSent = Math.max(0, this.#unackedSent - bytesPerAck)
     return wasFull && !this.isFull
   }
 
   /** Records decoded input, and returns the number of acknowledgments to send for it. */
-  received(bytes: number): number {
+  recordReceived(bytes: number): number {
     const total = this.#unackedReceived + bytes
     this.#unackedReceived = total % bytesPerAck
     return Math.floor(total / bytesPerAck)

@@ -13,18 +13,18 @@ import { errorCodeOf } from '../../common/thrown.js'
  * Smaller chunks are sent plain, because they would save about one packet at most. The receiver enforces this too, so
  * that a read can't make it create thousands of decoders.
  */
-const minPlainBytes = 2 << 10
+const minCompressibleBytes = 2 << 10
 
 /** The sender pads a payload that would expand by more than this factor, which limits the receiver's work per read. */
 export const maxExpansion = 8
 
 /** A chunk is sent plain unless compression saves at least this fraction of it. */
-const minSaving = 1 / 8
+const minSavingRatio = 1 / 8
 
 const lengthBytes = 2
 
 /** Loaded on first use, because most peers never need it. */
-const zlib = () => process.getBuiltinModule('node:zlib')
+const loadZlib = () => process.getBuiltinModule('node:zlib')
 
 /** Whether a connection is compressed, given the `compress` option at each end. */
 export function negotiateCompression(local: boolean | undefined, remote: boolean | undefined): boolean {
@@ -33,11 +33,11 @@ export function negotiateCompression(local: boolean | undefined, remote: boolean
 
 /** Returns the compressed payload for `parts`, which total `bytes`, or undefined if they should be sent plain. */
 export function compress(parts: readonly Uint8Array[], bytes: number): Uint8Array | undefined {
-  if (bytes < minPlainBytes) return undefined
-  const { brotliCompressSync, constants } = zlib()
+  if (bytes < minCompressibleBytes) return undefined
+  const { brotliCompressSync, constants } = loadZlib()
   const params = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 16 }
   const brotli = brotliCompressSync(Buffer.concat(parts, bytes), { params })
-  if (lengthBytes + brotli.length > bytes * (1 - minSaving)) return undefined
+  if (lengthBytes + brotli.length > bytes * (1 - minSavingRatio)) return undefined
   const payload = Buffer.alloc(Math.max(lengthBytes + brotli.length, Math.ceil(bytes / maxExpansion)))
   payload.set(brotli, payload.writeUInt16BE(brotli.length))
   return payload
@@ -50,12 +50,12 @@ export function decompress(payload: Uint8Array, maxBytes: number): Uint8Array | 
   const maxOutputLength = Math.min(maxBytes, payload.length * maxExpansion)
   let plain: Uint8Array
   try {
-    plain = zlib().brotliDecompressSync(payload.subarray(lengthBytes, end), { maxOutputLength })
+    plain = loadZlib().brotliDecompressSync(payload.subarray(lengthBytes, end), { maxOutputLength })
   } catch (error) {
     if (errorCodeOf(error) !== 'ERR_BUFFER_TOO_LARGE') return { cause: 'malformed', reason: 'corrupt compressed chunk' }
     const reason = `compressed chunk of ${payload.length} bytes expands to more than ${maxOutputLength}`
     return { cause: 'size', reason }
   }
-  if (plain.length >= Math.max(minPlainBytes, payload.length)) return plain
+  if (plain.length >= Math.max(minCompressibleBytes, payload.length)) return plain
   return { cause: 'malformed', reason: `compressed chunk of ${payload.length} bytes expands to only ${plain.length}` }
 }

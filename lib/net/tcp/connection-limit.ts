@@ -17,7 +17,7 @@ export interface ConnectionPermit {
  */
 export class ConnectionLimit {
   readonly #limits: SocketLimits
-  readonly #hosts = new Map<string, number>()
+  readonly #countByHost = new Map<string, number>()
   /** Connections without a hello, oldest first, each with its `evict`. */
   readonly #unidentified = new Map<ConnectionPermit, () => void>()
   #total = 0
@@ -31,14 +31,14 @@ export class ConnectionLimit {
    */
   acquire(host: string, evict: () => void): ConnectionPermit | string {
     const { maxInbound, maxInboundPerHost, maxUnidentified } = this.#limits
-    const fromHost = this.#hosts.get(host) ?? 0
+    const fromHost = this.#countByHost.get(host) ?? 0
     if (fromHost >= maxInboundPerHost && !isLoopback(host)) {
       return `more than ${maxInboundPerHost} connections from ${host}`
     }
     if (this.#unidentified.size >= maxUnidentified) this.#evictOldest()
     if (this.#total >= maxInbound) return `more than ${maxInbound} connections`
     this.#total++
-    this.#hosts.set(host, fromHost + 1)
+    this.#countByHost.set(host, fromHost + 1)
     let isHeld = true
     const permit: ConnectionPermit = {
       markIdentified: () => this.#unidentified.delete(permit),
@@ -61,9 +61,9 @@ export class ConnectionLimit {
   }
 
   #release(host: string): void {
-    const fromHost = this.#hosts.get(host) ?? 1
+    const fromHost = this.#countByHost.get(host) ?? 1
     this.#total--
-    if (fromHost > 1) this.#hosts.set(host, fromHost - 1)
-    else this.#hosts.delete(host)
+    if (fromHost > 1) this.#countByHost.set(host, fromHost - 1)
+    else this.#countByHost.delete(host)
   }
 }

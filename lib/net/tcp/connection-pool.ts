@@ -16,7 +16,7 @@ import { maxExpansion, negotiateCompression } from './compression.js'
 import { Connection, type ConnectionHandlers } from './connection.js'
 import { findDeadConnections } from './dead-connections.js'
 import { flushAtExit } from './exit-flush.js'
-import { type Hello, serialLimit } from './hello.js'
+import { type Hello, helloSerialModulus } from './hello.js'
 import { InputLimit, largeReadBytes, type ReadHandler } from './input-limit.js'
 import { shuffledLookup } from '../address/host-resolver.js'
 import type { SocketLimits } from '../limits.js'
@@ -79,18 +79,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   /** For each incoming connection, the callback that tells the connection limit that its hello has arrived. */
   readonly #helloCallbacks = new WeakMap<PeerConnection, () => void>()
   /** Identifies this pool in its hellos. */
-  readonly #instance = randomBytes(8).toString('hex')
-  #serial = 0
+  readonly #instanceId = randomBytes(8).toString('hex')
+  #helloSerial = 0
   readonly #links: LinkTable
   readonly #connections = new Set<PeerConnection>()
   /** Addresses whose most recent dial connected to this pool itself. */
   readonly #ownAddresses = new Set<string>()
   #keepList: ReadonlySet<string> = new Set()
   /** Links to flush at the end of this event loop iteration. */
-  #scheduled: PeerLink[] = []
+  #linksToFlush: PeerLink[] = []
   readonly #stopSweeps: () => void
-  readonly #stalls: StallDetector
-  readonly #input: InputLimit
+  readonly #stallDetector: StallDetector
+  readonly #inputLimit: InputLimit
   #isCheckingDead = false
   /** Resolves `close` when the last connection is gone; set once the pool closes. */
   #onEmpty: (() => void) | undefined
@@ -98,18 +98,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   constructor(options: PoolOptions) {
     this.#options = options
     this.#acceptor = new Acceptor(options.limits, options.authenticator, {
-      peer: (socket, identified) => this.#receive(socket, identified),
+      peer: (socket, identified) => this.#addIncomingConnection(socket, identified),
       http: options.handlers.http?.bind(options.handlers),
       server: options.handlers.server,
-      rejected: (from, reason, cause) => this.#rejected(from, reason, cause),
+      rejected: (from, reason, cause) => this.#reportRejection(from, reason, cause),
     })
     this.#links = new LinkTable(options.limits, options.traffic)
-    this.#input = new InputLimit(options.limits.inputBudgetMs, () => performance.now())
+    this.#inputLimit = new InputLimit(options.limits.inputBudgetMs, () => performance.now())
     // Sweep only after reading pending input. Otherwise, a stall of this process would make the peers appear
     // unresponsive.
     this.#stopSweeps = options.coalescer.every(options.limits.sweepIntervalMs, () => setImmediate(() => this.#sweep()))
-    this.#stalls = new StallDetector(options.coalescer)
-    this.#stalls.start()
+    this.#stallDetector = new StallDetector(options.coalescer)
+    this.#stallDetector.start()
   }
 
   /** Open connections, including those still being established. */
@@ -119,18 +119,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   /** Sends a frame; see {@link Transport.sendFrame}. */
   send(to: string, parts: readonly Uint8Array[], mayCompress: boolean): number {
-    if (this.#closing) return 0
+    if (this.#isClosing) return 0
     const link = this.#links.find(to) ?? this.#links.getOrCreate(to)
     link.add(parts, mayCompress)
-    if (link.connection !== undefined) this.#schedule(link)
-    else if (link.defersDial) this.#dialNow(link)
+    if (link.connection !== undefined) this.#scheduleFlush(link)
+    else if (link.isDialDeferred) this.#dialNow(link)
     else this.#dial(link)
     return link.backlogBytes
   }
 
   /** Sets the peers to stay connected to; see {@link Transport.keep}. */
   keep(names: readonly string[]): void {
-    if (this.#closing) return
+    if (this.#isClosing) return
     this.#keepList = new Set(names)
     for (const link of this.#links.all()) {
       link.keepConnected = this.#keepList.has(link.name)
@@ -149,10 +149,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   /**
    * Immediately dials all peers in the `keep` list. Resolves when the dials have finished, or after a short timeout.
    */
-  connectKept(): Promise<void> {
+  connectToKeepList(): Promise<void> {
     const links = [...this.#links.all()].filter(({ keepConnected }) => keepConnected)
     for (const link of links) this.#dialNow(link)
-    return this.#waitWhile(() => links.some(({ dialled }) => dialled !== undefined))
+    return this.#waitWhile(() => links.some(({ dialingConnection }) => dialingConnection !== undefined))
   }
 
   /** Resolves when the protocol of every accepted connection is known, or after a short timeout. */
@@ -162,19 +162,19 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   async #waitWhile(isPending: () => boolean): Promise<void> {
     const until = performance.now() + maxSettleMs
-    while (!this.#closing && isPending() && performance.now() < until)
+    while (!this.#isClosing && isPending() && performance.now() < until)
       await sleep(refSystemTimers, settlePollIntervalMs)
   }
 
   #deferDial(link: PeerLink): void {
-    if (link.connection !== undefined || link.dialled !== undefined || link.retryTimer !== undefined) return
-    link.defersDial = true
+    if (link.connection !== undefined || link.dialingConnection !== undefined || link.retryTimer !== undefined) return
+    link.isDialDeferred = true
     link.retryTimer = setTimeout(() => this.#dialNow(link), dialDelayMs).unref()
   }
 
   #dialNow(link: PeerLink): void {
-    if (!link.defersDial) return
-    link.defersDial = false
+    if (!link.isDialDeferred) return
+    link.isDialDeferred = false
     clearTimeout(link.retryTimer)
     link.retryTimer = undefined
     this.#dial(link)
@@ -193,9 +193,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     // Iterate over a copy, because dialing adds to the set.
     const before = Array.from(this.#connections)
     for (const connection of before) {
-      const { socket, hello, outbound } = connection
+      const { socket, hello, isOutbound } = connection
       if (hello === undefined) {
-        if (outbound) this.#redialUnidentified(connection)
+        if (isOutbound) this.#redialUnidentified(connection)
       } else if (authenticator?.rejectionReason(socket as TLSSocket, hello.name) !== undefined) {
         connection.finish()
       }
@@ -225,13 +225,13 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /** See {@link Transport.leadsHere}. */
-  leadsHere(address: string): boolean {
+  isOwnAddress(address: string): boolean {
     return this.#ownAddresses.has(address)
   }
 
   /** See {@link Transport.unsent}. */
   unsent(to: string): (() => boolean) | undefined {
-    return this.#links.find(to)?.unsent()
+    return this.#links.find(to)?.trackUnsent()
   }
 
   /** See {@link Transport.flushAtExit}. */
@@ -241,12 +241,12 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   /** Accepts an incoming connection. */
   accept(socket: Socket): void {
-    if (this.#closing) return void socket.destroy()
+    if (this.#isClosing) return void socket.destroy()
     this.#acceptor.accept(socket)
   }
 
-  #receive(socket: Socket, identified: () => void): void {
-    if (this.#closing) return void socket.destroy()
+  #addIncomingConnection(socket: Socket, identified: () => void): void {
+    if (this.#isClosing) return void socket.destroy()
     const { limits, maxFrameBytes, traffic } = this.#options
     const connection = new Connection<PeerLink>(socket, undefined, maxFrameBytes, limits, traffic, this)
     this.#helloCallbacks.set(connection, identified)
@@ -257,17 +257,17 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   /** Sends the queued frames, for at most `lingerMs`, and closes all connections. */
   async close(lingerMs: number): Promise<void> {
     this.#stopSweeps()
-    this.#stalls.stop()
+    this.#stallDetector.stop()
     this.#acceptor.close()
     const emptied = deferred()
     this.#onEmpty = emptied.resolve
     for (const link of this.#links.all()) {
       clearTimeout(link.retryTimer)
-      if (link.backlogBytes === 0) link.dialled?.destroy()
+      if (link.backlogBytes === 0) link.dialingConnection?.destroy()
     }
     for (const connection of this.#connections) {
       const link = connection.link
-      if (connection.hello === undefined && (!connection.outbound || connection.finished)) connection.destroy()
+      if (connection.hello === undefined && (!connection.isOutbound || connection.isFinished)) connection.destroy()
       else if (link?.connection === connection && link.backlogBytes === 0) connection.finish()
     }
     const timer = setTimeout(() => {
@@ -284,7 +284,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   read(connection: PeerConnection, bytes: Buffer, handle: ReadHandler): void {
     const expansion = connection.allowsCompression ? maxExpansion : 1
     if (bytes.length * expansion < largeReadBytes || this.#isRecoveringFromStall(connection)) handle(bytes)
-    else this.#input.run(connection.socket, bytes, handle, expansion)
+    else this.#inputLimit.run(connection.socket, bytes, handle, expansion)
     if (connection.hasPartialFrame && connection.link !== undefined) connection.link.receivingAtMs = performance.now()
   }
 
@@ -293,15 +293,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * connection's close may be at the end of it.
    */
   #isRecoveringFromStall({ link }: PeerConnection): boolean {
-    return this.#stalls.recovery() !== undefined && performance.now() - (link?.upAtMs ?? Infinity) >= stableConnectionMs
+    return (
+      this.#stallDetector.recovery() !== undefined &&
+      performance.now() - (link?.connectedAtMs ?? Infinity) >= stableConnectionMs
+    )
   }
 
   identified(connection: PeerConnection, hello: Hello): void {
     const { name, cluster, authenticator, handlers } = this.#options
     const dialledLink = connection.link
     this.#helloCallbacks.get(connection)?.()
-    if (!connection.outbound) this.#sendHello(connection)
-    if (hello.instance === this.#instance) {
+    if (!connection.isOutbound) this.#sendHello(connection)
+    if (hello.instance === this.#instanceId) {
       // We dialled ourselves. A socket connected to itself also proves that no process listens on that port.
       const how = connection.isSelfConnected ? 'refused' : 'unreachable'
       if (dialledLink !== undefined) this.#onDialFailed(dialledLink, how)
@@ -310,7 +313,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       dropOldest(this.#ownAddresses, maxOwnAddresses)
       return
     }
-    this.#ownAddresses.delete(connection.remote)
+    this.#ownAddresses.delete(connection.remoteAddress)
     const rejectionReason = authenticator?.rejectionReason(connection.socket as TLSSocket, hello.name)
     if (rejectionReason !== undefined) {
       connection.reject(rejectionReason, 'security')
@@ -326,14 +329,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       return
     }
     connection.allowsCompression = negotiateCompression(this.#options.compress, hello.compress)
-    const link = this.#assign(connection, hello.name)
-    this.#schedule(link)
+    const link = this.#assignToLink(connection, hello.name)
+    this.#scheduleFlush(link)
     const current = link.connection
     const isSameInstance = current?.hello?.instance === hello.instance
     // A peer that redials has abandoned the first connection, along with any frames in flight on it.
-    const haveCrossed = connection.outbound || performance.now() - link.upAtMs < stableConnectionMs
+    const haveCrossed = connection.isOutbound || performance.now() - link.connectedAtMs < stableConnectionMs
     const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
-    if (isSameInstance && current?.finished === false && this.#rank(current) > this.#rank(connection)) {
+    if (
+      isSameInstance &&
+      current?.isFinished === false &&
+      this.#connectionRank(current) > this.#connectionRank(connection)
+    ) {
       return connection.finish()
     }
     if (isSameInstance && !isUninterrupted) link.failedAtMs = performance.now()
@@ -341,20 +348,20 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     else current?.destroy()
     // Cancel our own dial only if its hello hasn't been sent. Otherwise, the peer responds to it, and both sides
     // compare ranks.
-    if (link.dialled !== undefined && link.dialled.serial === undefined) {
-      link.dialled.cancelDial()
-      link.dialled.link = undefined
-      link.dialled = undefined
+    if (link.dialingConnection !== undefined && link.dialingConnection.sentHelloSerial === undefined) {
+      link.dialingConnection.cancelDial()
+      link.dialingConnection.link = undefined
+      link.dialingConnection = undefined
     }
     clearTimeout(link.retryTimer)
     link.retryTimer = undefined
-    link.defersDial = false
+    link.isDialDeferred = false
     link.connection = connection
     link.resetBeforeHello = false
-    link.upAtMs = performance.now()
+    link.connectedAtMs = performance.now()
     link.queue.rewind()
-    if (!connection.outbound) void this.#holdFirstWrite(connection)
-    if (!isUninterrupted && !this.#closing) handlers.linkUp(link.name)
+    if (!connection.isOutbound) void this.#delayFirstWrite(connection)
+    if (!isUninterrupted && !this.#isClosing) handlers.linkUp(link.name)
   }
 
   /**
@@ -362,18 +369,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * out and closed the connection, so frames written to it would be lost. That close is read only in the next poll
    * phase, which falls between these two iterations.
    */
-  async #holdFirstWrite(connection: PeerConnection): Promise<void> {
+  async #delayFirstWrite(connection: PeerConnection): Promise<void> {
     connection.mayBeAbandoned = true
     await nextIteration()
     await nextIteration()
     connection.mayBeAbandoned = false
-    if (connection.link?.scheduled === false) connection.link.flush()
+    if (connection.link?.isFlushScheduled === false) connection.link.flush()
   }
 
   frame(connection: PeerConnection, bytes: Uint8Array): void {
     const link = connection.link
     // The frame follows a rejected hello, or the link was dropped.
-    if (link === undefined || this.#closing) return
+    if (link === undefined || this.#isClosing) return
     this.#options.traffic.framesIn++
     this.#options.handlers.frame(bytes, link.name)
   }
@@ -381,8 +388,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   written(connection: PeerConnection): void {
     const link = connection.link
     if (link?.connection !== connection) return
-    if (!link.continueWriting()) this.#schedule(link)
-    if (this.#closing) {
+    if (!link.continueWriting()) this.#scheduleFlush(link)
+    if (this.#isClosing) {
       if (link.backlogBytes === 0) connection.finish()
     } else if (link.hasDrained()) {
       this.#options.handlers.drained(link.name)
@@ -391,37 +398,38 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   rejected(connection: PeerConnection, reason: string, cause: RejectionCause): void {
     // Send our hello anyway, so that a peer from another release learns which version to speak.
-    if (!connection.outbound && connection.isPeer && connection.serial === undefined) this.#sendHello(connection)
-    this.#rejected(connection.remote, reason, cause)
+    if (!connection.isOutbound && connection.isPeer && connection.sentHelloSerial === undefined)
+      this.#sendHello(connection)
+    this.#reportRejection(connection.remoteAddress, reason, cause)
   }
 
   closed(connection: PeerConnection, error: NodeJS.ErrnoException | undefined): void {
     const reason = error && this.#options.authenticator?.explainError(error, connection.hello !== undefined)
-    if (reason !== undefined) this.#rejected(connection.remote, reason, 'security')
+    if (reason !== undefined) this.#reportRejection(connection.remoteAddress, reason, 'security')
     const link = connection.link
     this.#connections.delete(connection)
     connection.link = undefined
     if (this.#connections.size === 0) this.#onEmpty?.()
-    if (link?.dialled === connection) {
-      link.dialled = undefined
-      if (link.connection === undefined) this.#closedBeforeHello(link, error?.code)
+    if (link?.dialingConnection === connection) {
+      link.dialingConnection = undefined
+      if (link.connection === undefined) this.#onCloseBeforeHello(link, error?.code)
     } else if (link?.connection === connection) {
       link.connection = undefined
-      if (link.dialled === undefined) this.#closedAfterHello(link)
+      if (link.dialingConnection === undefined) this.#onCloseAfterHello(link)
     }
   }
 
-  #rejected(from: string, reason: string, cause: RejectionCause): void {
+  #reportRejection(from: string, reason: string, cause: RejectionCause): void {
     this.#options.traffic.rejected++
-    if (!this.#closing) this.#options.handlers.rejected(from, reason, cause)
+    if (!this.#isClosing) this.#options.handlers.rejected(from, reason, cause)
   }
 
-  get #closing(): boolean {
+  get #isClosing(): boolean {
     return this.#onEmpty !== undefined
   }
 
   #dial(link: PeerLink): void {
-    if (link.connection !== undefined || link.dialled !== undefined || link.retryTimer !== undefined) return
+    if (link.connection !== undefined || link.dialingConnection !== undefined || link.retryTimer !== undefined) return
     const destination = this.#options.addresses.find(link.name)
     if (destination === undefined || destination.name === this.#options.name) {
       link.retryTimer = setTimeout(() => this.#onDialFailed(link, 'unreachable'), 0)
@@ -436,23 +444,23 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleTimeoutMs))
     const connection = new Connection<PeerLink>(socket, link.name, maxFrameBytes, limits, traffic, this)
     socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => {
-      if (!connection.finished) this.#sendHello(connection)
+      if (!connection.isFinished) this.#sendHello(connection)
     })
-    link.dialled = connection
+    link.dialingConnection = connection
     this.#connections.add(connection)
     connection.link = link
   }
 
   #sendHello(connection: PeerConnection): void {
     const { name, cluster, compress } = this.#options
-    this.#serial = (this.#serial + 1) % serialLimit
-    connection.sendHello({ instance: this.#instance, serial: this.#serial, cluster, name, compress })
+    this.#helloSerial = (this.#helloSerial + 1) % helloSerialModulus
+    connection.sendHello({ instance: this.#instanceId, serial: this.#helloSerial, cluster, name, compress })
   }
 
   /** Assigns a connection to the link of the peer named in its hello, and returns that link. */
-  #assign(connection: PeerConnection, name: string): PeerLink {
+  #assignToLink(connection: PeerConnection, name: string): PeerLink {
     const dialledLink = connection.link
-    if (dialledLink?.dialled === connection) dialledLink.dialled = undefined
+    if (dialledLink?.dialingConnection === connection) dialledLink.dialingConnection = undefined
     const link = this.#links.getOrCreate(name)
     link.keepConnected = this.#keepList.has(name)
     connection.link = link
@@ -470,17 +478,17 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * replaces an earlier one. If both sides dial concurrently, the connection dialed by the peer with the smaller name
    * is kept.
    */
-  #rank(connection: PeerConnection): number {
-    const { hello, serial } = connection
+  #connectionRank(connection: PeerConnection): number {
+    const { hello, sentHelloSerial } = connection
     if (hello === undefined) return -1
-    return this.#options.name > hello.name ? (serial ?? -1) : hello.serial
+    return this.#options.name > hello.name ? (sentHelloSerial ?? -1) : hello.serial
   }
 
   /** Replaces an outgoing connection that hasn't received a hello with a new dial. */
   #redialUnidentified(connection: PeerConnection): void {
     const link = connection.link
-    if (link?.dialled === connection) {
-      link.dialled = undefined
+    if (link?.dialingConnection === connection) {
+      link.dialingConnection = undefined
       this.#dial(link)
     }
     connection.destroy()
@@ -490,46 +498,46 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * A peer that closes the connection before its hello is probably about to exit, so dial once more to find out. If the
    * process is gone, the connection is refused. If it is closed again, the peer is rejecting us.
    */
-  #closedBeforeHello(link: PeerLink, code: string | undefined): void {
+  #onCloseBeforeHello(link: PeerLink, code: string | undefined): void {
     const isReset = code === undefined || code === 'ECONNRESET' || code === 'EPIPE'
     const isFirstReset = isReset && !link.resetBeforeHello
     if (isReset && !isFirstReset) {
       const causes = 'it has another key, or is not a peer, or is out of file descriptors (EMFILE)'
-      this.#rejected(link.name, `closed the connection before its hello: ${causes}`, 'security:closed')
+      this.#reportRejection(link.name, `closed the connection before its hello: ${causes}`, 'security:closed')
     }
     link.resetBeforeHello = isFirstReset
-    if (isFirstReset && !this.#closing) this.#dial(link)
+    if (isFirstReset && !this.#isClosing) this.#dial(link)
     else this.#onDialFailed(link, code === 'ECONNREFUSED' ? 'refused' : 'unreachable')
   }
 
-  #closedAfterHello(link: PeerLink): void {
+  #onCloseAfterHello(link: PeerLink): void {
     link.queue.rewind()
-    if (performance.now() - link.upAtMs >= stableConnectionMs) link.failures = 0
-    if ((link.keepConnected || link.queue.frames > 0) && !this.#closing) this.#redial(link)
+    if (performance.now() - link.connectedAtMs >= stableConnectionMs) link.consecutiveFailures = 0
+    if ((link.keepConnected || link.queue.frames > 0) && !this.#isClosing) this.#redial(link)
     else this.#reportLinkDown(link, 'closed')
   }
 
   /** Handles a failed dial: drops the queued frames, and redials if the peer is in the `keep` list. */
   #onDialFailed(link: PeerLink, how: LinkDown): void {
     this.#ownAddresses.delete(link.name)
-    link.dialled = undefined
+    link.dialingConnection = undefined
     link.retryTimer = undefined
-    link.discard()
-    link.failures = Math.max(1, link.failures)
-    if (link.keepConnected && !this.#closing) this.#redial(link)
+    link.discardFrames()
+    link.consecutiveFailures = Math.max(1, link.consecutiveFailures)
+    if (link.keepConnected && !this.#isClosing) this.#redial(link)
     this.#reportLinkDown(link, how)
   }
 
   #reportLinkDown(link: PeerLink, how: LinkDown): void {
     if (!link.keepConnected) this.#links.remove(link)
-    if (this.#closing) return
+    if (this.#isClosing) return
     this.#options.handlers.linkDown(link.name, how)
     if (link.hasDrained()) this.#options.handlers.drained(link.name)
   }
 
   /** Redials immediately after the first failure, and then with exponential backoff. */
   #redial(link: PeerLink): void {
-    const failures = link.failures++
+    const failures = link.consecutiveFailures++
     if (failures === 0) return this.#dial(link)
     const { minRetryDelayMs: minRetryMs, maxRetryDelayMs: maxRetryMs } = this.#options.limits
     const delayMs = Math.min(maxRetryMs, minRetryMs * 2 ** (failures - 1))
@@ -543,10 +551,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * Schedules a link to be flushed at the end of this event loop iteration, so that its frames are batched into one
    * write.
    */
-  #schedule(link: PeerLink): void {
-    if (this.#scheduled.length === 0) setImmediate(() => this.#flush(closeDetectionIterations))
-    if (!link.scheduled) this.#scheduled.push(link)
-    link.scheduled = true
+  #scheduleFlush(link: PeerLink): void {
+    if (this.#linksToFlush.length === 0) setImmediate(() => this.#flush(closeDetectionIterations))
+    if (!link.isFlushScheduled) this.#linksToFlush.push(link)
+    link.isFlushScheduled = true
   }
 
   /**
@@ -554,11 +562,11 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * is bounded because a busy process stalls repeatedly.
    */
   #flush(iterationsLeft: number): void {
-    if (iterationsLeft > 0 && this.#stalls.recovery() !== undefined) {
+    if (iterationsLeft > 0 && this.#stallDetector.recovery() !== undefined) {
       return void setImmediate(() => this.#flush(iterationsLeft - 1))
     }
-    const scheduled = this.#scheduled
-    this.#scheduled = []
+    const scheduled = this.#linksToFlush
+    this.#linksToFlush = []
     for (const each of scheduled) each.flush()
   }
 
@@ -571,7 +579,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       const { limits } = this.#options
       if (connection.unansweredMs >= limits.pingAfterMs) unanswered.push(connection)
       else if (
-        connection.outbound &&
+        connection.isOutbound &&
         idleMs >= limits.idleTimeoutMs &&
         !link.keepConnected &&
         link.backlogBytes === 0
@@ -579,11 +587,12 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
         connection.finish()
       }
     }
-    if (unanswered.length > 0 && this.#options.handlers.unanswered !== undefined) void this.#replaceDead(unanswered)
+    if (unanswered.length > 0 && this.#options.handlers.unanswered !== undefined)
+      void this.#replaceDeadConnections(unanswered)
   }
 
   /** Requests a response on each connection, and dials a replacement for any that is dead. */
-  async #replaceDead(unanswered: readonly PeerConnection[]): Promise<void> {
+  async #replaceDeadConnections(unanswered: readonly PeerConnection[]): Promise<void> {
     const { handlers, limits, addresses } = this.#options
     for (const connection of unanswered) {
       const link = connection.link
@@ -599,10 +608,11 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     for (const connection of dead) {
       const link = connection.link
       const destination = link && addresses.find(link.name)
-      const isCurrent = link?.connection === connection && link.dialled === undefined && connection.unansweredMs > 0
+      const isCurrent =
+        link?.connection === connection && link.dialingConnection === undefined && connection.unansweredMs > 0
       if (isCurrent) link.failedAtMs = performance.now()
       // The old connection stays in use until the new one has exchanged hellos.
-      if (isCurrent && destination !== undefined && !this.#closing) this.#connect(link, destination)
+      if (isCurrent && destination !== undefined && !this.#isClosing) this.#connect(link, destination)
     }
   }
 }

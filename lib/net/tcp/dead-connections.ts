@@ -10,8 +10,8 @@ import ipaddr from 'ipaddr.js'
  */
 const maxRetransmits = 3
 const procTcpFiles = ['/proc/self/net/tcp', '/proc/self/net/tcp6']
-const establishedState = '01'
-const closeWaitState = '08'
+const tcpEstablishedState = '01'
+const tcpCloseWaitState = '08'
 
 /** The state of a connection's send queue, as reported by the OS. */
 export interface SendQueueState {
@@ -36,7 +36,7 @@ export async function findDeadConnections<C extends UnansweredConnection>(
   connections: readonly C[],
   deadMs: number,
 ): Promise<C[]> {
-  const unacknowledged = await readUnacknowledged()
+  const unacknowledged = await readSendQueueStates()
   return connections.filter(({ socket, unansweredMs }) => {
     const { bytes, retransmits } = unacknowledged(socket) ?? { bytes: 0, retransmits: 0 }
     // Unacknowledged bytes without retransmissions mean that the connection is slow, not dead.
@@ -48,7 +48,7 @@ export async function findDeadConnections<C extends UnansweredConnection>(
  * Reads the state of all TCP connections, and returns a lookup function. Only Linux provides this data, in /proc, so on
  * other systems every lookup returns undefined.
  */
-export async function readUnacknowledged(): Promise<(socket: Socket) => SendQueueState | undefined> {
+export async function readSendQueueStates(): Promise<(socket: Socket) => SendQueueState | undefined> {
   let table = ''
   for (const file of procTcpFiles) table += await readFile(file, 'latin1').catch(() => '')
   return (socket) => {
@@ -80,19 +80,21 @@ export function readTcpStatesSync(): ((socket: Socket) => TcpState) | undefined 
   if (!/^ *\d+:/m.test(table)) return undefined
   return (socket) => {
     const [, , state, queues = ''] = findSocketRow(socket, table)
-    if (state === establishedState) return /^0+:0+$/.test(queues) ? 'empty' : 'loaded'
-    return state === closeWaitState && parseInt(queues, 16) === 0 ? 'closed' : 'broken'
+    if (state === tcpEstablishedState) return /^0+:0+$/.test(queues) ? 'empty' : 'loaded'
+    return state === tcpCloseWaitState && parseInt(queues, 16) === 0 ? 'closed' : 'broken'
   }
 }
 
 /** Returns the columns of a socket's row. Only that row is parsed, because a busy server has tens of thousands. */
 function findSocketRow({ localAddress, localPort, remoteAddress, remotePort }: Socket, table: string): string[] {
-  const at = table.indexOf(` ${socketKey(localAddress, localPort)} ${socketKey(remoteAddress, remotePort)} `)
+  const at = table.indexOf(
+    ` ${formatProcAddress(localAddress, localPort)} ${formatProcAddress(remoteAddress, remotePort)} `,
+  )
   return at < 0 ? [] : table.slice(at + 1, table.indexOf('\n', at)).split(/\s+/)
 }
 
 /** Formats an address as /proc does: 32-bit words in the machine's byte order. */
-function socketKey(address = '::', port = 0): string {
+function formatProcAddress(address = '::', port = 0): string {
   const bytes = Buffer.from(ipaddr.parse(address.replace(/%.*/s, '')).toByteArray())
   if (endianness() === 'LE') bytes.swap32()
   return `${bytes.toString('hex')}:${port.toString(16).padStart(4, '0')}`.toUpperCase()

@@ -50,25 +50,25 @@ export class FrameQueue {
    */
   readonly #dequeuedBeforeBatch = { small: 0, bulk: 0 }
   readonly #dequeued = { small: 0, bulk: 0 }
-  #small: QueuedChunk[] = []
+  #smallFrames: QueuedChunk[] = []
   /** Index of the first small frame still to be sent. */
-  #head = 0
-  #bulk: BulkFrame[] = []
+  #nextSmallIndex = 0
+  #bulkFrames: BulkFrame[] = []
   /** Progress of the first bulk frame: bytes sent, the next part, and the offset in that part. */
-  #cursor = { sent: 0, part: 0, at: 0 }
+  #bulkCursor = { sent: 0, part: 0, at: 0 }
 
   /** Appends a frame. Its parts are not copied and must not change. */
   add(parts: readonly Uint8Array[], mayCompress = false): void {
     let bytes = 0
     for (const part of parts) bytes += part.length
-    if (bytes <= maxChunkBytes) this.#small.push({ header: bytes, parts, mayCompress })
-    else this.#bulk.push({ parts, bytes, mayCompress })
+    if (bytes <= maxChunkBytes) this.#smallFrames.push({ header: bytes, parts, mayCompress })
+    else this.#bulkFrames.push({ parts, bytes, mayCompress })
     this.bytes += wireBytes(bytes)
   }
 
   /** Number of frames to send. */
   get frames(): number {
-    return this.#small.length - this.#head + this.#bulk.length
+    return this.#smallFrames.length - this.#nextSmallIndex + this.#bulkFrames.length
   }
 
   /**
@@ -76,8 +76,8 @@ export class FrameQueue {
    * being written.
    */
   mark(): (isWriting: boolean) => boolean {
-    const small = this.#dequeued.small + this.#small.length - this.#head
-    const bulk = this.#dequeued.bulk + this.#bulk.length
+    const small = this.#dequeued.small + this.#smallFrames.length - this.#nextSmallIndex
+    const bulk = this.#dequeued.bulk + this.#bulkFrames.length
     return (isWriting) => {
       const dequeued = isWriting ? this.#dequeuedBeforeBatch : this.#dequeued
       return dequeued.small < small || dequeued.bulk < bulk
@@ -89,8 +89,8 @@ export class FrameQueue {
     const chunks: QueuedChunk[] = []
     let bytes = 0
     let frames = 0
-    while (this.#head < this.#small.length && bytes < maxBatchBytes) {
-      const chunk = this.#small[this.#head++]!
+    while (this.#nextSmallIndex < this.#smallFrames.length && bytes < maxBatchBytes) {
+      const chunk = this.#smallFrames[this.#nextSmallIndex++]!
       bytes += headerBytes + chunkBytes(chunk)
       frames++
       chunks.push(chunk)
@@ -99,16 +99,16 @@ export class FrameQueue {
     this.#dequeuedBeforeBatch.bulk = this.#dequeued.bulk
     this.#dequeued.small += frames
     this.#compact()
-    const first = this.#bulk[0]
+    const first = this.#bulkFrames[0]
     if (first !== undefined) {
       const chunk = this.#nextBulkChunk(first)
       bytes += headerBytes + chunkBytes(chunk)
       chunks.push(chunk)
-      if (this.#cursor.sent === first.bytes) {
+      if (this.#bulkCursor.sent === first.bytes) {
         frames++
         this.#dequeued.bulk++
-        this.#bulk.shift()
-        this.#cursor = { sent: 0, part: 0, at: 0 }
+        this.#bulkFrames.shift()
+        this.#bulkCursor = { sent: 0, part: 0, at: 0 }
       }
     }
     if (chunks.length === 0) return undefined
@@ -119,16 +119,16 @@ export class FrameQueue {
 
   /** Restarts a partly sent bulk frame from its beginning, for a new connection. */
   rewind(): void {
-    const sent = this.#cursor.sent
+    const sent = this.#bulkCursor.sent
     this.bytes += sent + headerBytes * (sent / maxChunkBytes)
-    this.#cursor = { sent: 0, part: 0, at: 0 }
+    this.#bulkCursor = { sent: 0, part: 0, at: 0 }
   }
 
   /** Moves all frames to the end of another queue. */
   moveTo(other: FrameQueue): void {
     this.rewind()
-    for (let i = this.#head; i < this.#small.length; i++) other.#small.push(this.#small[i]!)
-    for (const frame of this.#bulk) other.#bulk.push(frame)
+    for (let i = this.#nextSmallIndex; i < this.#smallFrames.length; i++) other.#smallFrames.push(this.#smallFrames[i]!)
+    for (const frame of this.#bulkFrames) other.#bulkFrames.push(frame)
     other.bytes += this.bytes
     this.clear()
   }
@@ -136,26 +136,26 @@ export class FrameQueue {
   /** Drops all frames, and returns their number. */
   clear(): number {
     const frames = this.frames
-    this.#dequeuedBeforeBatch.small = this.#dequeued.small += frames - this.#bulk.length
-    this.#dequeuedBeforeBatch.bulk = this.#dequeued.bulk += this.#bulk.length
-    this.#small = []
-    this.#head = 0
-    this.#bulk = []
-    this.#cursor = { sent: 0, part: 0, at: 0 }
+    this.#dequeuedBeforeBatch.small = this.#dequeued.small += frames - this.#bulkFrames.length
+    this.#dequeuedBeforeBatch.bulk = this.#dequeued.bulk += this.#bulkFrames.length
+    this.#smallFrames = []
+    this.#nextSmallIndex = 0
+    this.#bulkFrames = []
+    this.#bulkCursor = { sent: 0, part: 0, at: 0 }
     this.bytes = 0
     return frames
   }
 
   /** Removes sent frames from the array, but only once there are many, because removing them copies the rest. */
   #compact(): void {
-    if (this.#head === this.#small.length) this.#small = []
-    else if (this.#head < 1_024 || this.#head * 2 < this.#small.length) return
-    else this.#small.splice(0, this.#head)
-    this.#head = 0
+    if (this.#nextSmallIndex === this.#smallFrames.length) this.#smallFrames = []
+    else if (this.#nextSmallIndex < 1_024 || this.#nextSmallIndex * 2 < this.#smallFrames.length) return
+    else this.#smallFrames.splice(0, this.#nextSmallIndex)
+    this.#nextSmallIndex = 0
   }
 
   #nextBulkChunk(frame: BulkFrame): QueuedChunk {
-    const cursor = this.#cursor
+    const cursor = this.#bulkCursor
     const length = Math.min(maxChunkBytes, frame.bytes - cursor.sent)
     const parts: Uint8Array[] = []
     for (let missing = length; missing > 0;) {

@@ -109,11 +109,11 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
  */
 export class FrameDecoder {
   /** Largest frame accepted, in bytes. May change between pushes. */
-  limitBytes: number
+  maxFrameBytes: number
   /** Whether compressed chunks are accepted. May change between chunks. */
   allowsCompression = false
   /** Complete chunks decoded so far. */
-  chunks = 0
+  decodedChunks = 0
   /** The total decompressed size of all compressed chunks. `savedBytes` is how much of it compression saved. */
   decompressedBytes = 0
   savedBytes = 0
@@ -124,27 +124,27 @@ export class FrameDecoder {
   #header = 0
   #headerBytes = 0
   /** The payload of the current chunk if it spans several pushes. Grows with the bytes that arrive. */
-  #chunk: Uint8Array | undefined
-  #filled = 0
+  #partialChunk: Uint8Array | undefined
+  #filledBytes = 0
   /** Complete chunks of the current bulk frame. */
-  #bulk: Uint8Array[] = []
+  #bulkChunks: Uint8Array[] = []
   #bulkBytes = 0
 
-  constructor(limitBytes: number, frame: (bytes: Uint8Array) => void, end?: () => void, ack?: () => void) {
-    this.limitBytes = limitBytes
+  constructor(maxFrameBytes: number, frame: (bytes: Uint8Array) => void, end?: () => void, ack?: () => void) {
+    this.maxFrameBytes = maxFrameBytes
     this.#onFrame = frame
     this.#onEnd = end
     this.#onAck = ack
   }
 
   /** Whether a frame is incomplete. */
-  get pending(): boolean {
-    return this.#headerBytes > 0 || this.#chunk !== undefined || this.#bulk.length > 0
+  get hasPartialFrame(): boolean {
+    return this.#headerBytes > 0 || this.#partialChunk !== undefined || this.#bulkChunks.length > 0
   }
 
   /** Bytes allocated for incomplete frames. */
   get heldBytes(): number {
-    return this.#bulkBytes + (this.#chunk?.length ?? 0)
+    return this.#bulkBytes + (this.#partialChunk?.length ?? 0)
   }
 
   /** Decodes the next bytes. If they are invalid, it returns the reason, and the stream can no longer be used. */
@@ -152,7 +152,7 @@ export class FrameDecoder {
     const end = bytes.length
     let at = 0
     while (at < end) {
-      if (this.#chunk === undefined) {
+      if (this.#partialChunk === undefined) {
         if (this.#headerBytes === 0 && end - at >= headerBytes) {
           this.#header = ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
           at += headerBytes
@@ -180,11 +180,11 @@ export class FrameDecoder {
           at += length
           continue
         }
-        this.#chunk = new Uint8Array(0)
-        this.#filled = 0
+        this.#partialChunk = new Uint8Array(0)
+        this.#filledBytes = 0
       }
-      at += this.#fill(this.#chunk, at === 0 ? bytes : bytes.subarray(at))
-      const invalid = this.#filled === (this.#header & lengthMask) ? this.#onChunk(this.#chunk) : undefined
+      at += this.#fillChunk(this.#partialChunk, at === 0 ? bytes : bytes.subarray(at))
+      const invalid = this.#filledBytes === (this.#header & lengthMask) ? this.#onChunk(this.#partialChunk) : undefined
       if (invalid !== undefined) return invalid
     }
     return undefined
@@ -202,29 +202,29 @@ export class FrameDecoder {
     }
     if (bulk && length === 0) return { cause: 'malformed', reason: 'empty chunk' }
     const total = bulk ? this.#bulkBytes + length : length
-    return total > this.limitBytes
-      ? { cause: 'size', reason: `frame of more than ${this.limitBytes} bytes` }
+    return total > this.maxFrameBytes
+      ? { cause: 'size', reason: `frame of more than ${this.maxFrameBytes} bytes` }
       : undefined
   }
 
   /** Copies bytes into the current chunk, and returns how many were copied. */
-  #fill(chunk: Uint8Array, bytes: Uint8Array): number {
+  #fillChunk(chunk: Uint8Array, bytes: Uint8Array): number {
     const length = this.#header & lengthMask
-    const count = Math.min(length - this.#filled, bytes.length)
-    const filled = this.#filled + count
+    const count = Math.min(length - this.#filledBytes, bytes.length)
+    const filled = this.#filledBytes + count
     if (filled > chunk.length) {
       const grown = Buffer.allocUnsafeSlow(Math.min(length, Math.max(1_024, 2 * filled)))
-      grown.set(chunk.subarray(0, this.#filled))
-      chunk = this.#chunk = grown
+      grown.set(chunk.subarray(0, this.#filledBytes))
+      chunk = this.#partialChunk = grown
     }
-    chunk.set(count === bytes.length ? bytes : bytes.subarray(0, count), this.#filled)
-    this.#filled = filled
+    chunk.set(count === bytes.length ? bytes : bytes.subarray(0, count), this.#filledBytes)
+    this.#filledBytes = filled
     return count
   }
 
   /** Handles the complete payload of the current chunk. */
   #onChunk(payload: Uint8Array): RejectionReason | undefined {
-    this.#chunk = undefined
+    this.#partialChunk = undefined
     if ((this.#header & compressedBit) !== 0) return this.#onCompressedChunk(payload)
     this.#addToFrame(payload)
     return undefined
@@ -242,13 +242,13 @@ export class FrameDecoder {
   #addToFrame(chunk: Uint8Array): void {
     const header = this.#header
     this.#header = 0
-    this.chunks++
+    this.decodedChunks++
     if (header < bulkBit) return this.#onFrame(chunk)
-    this.#bulk.push(chunk)
+    this.#bulkChunks.push(chunk)
     this.#bulkBytes += chunk.length
     if ((header & moreBit) !== 0) return
-    const frame = this.#bulk.length === 1 ? chunk : Buffer.concat(this.#bulk, this.#bulkBytes)
-    this.#bulk = []
+    const frame = this.#bulkChunks.length === 1 ? chunk : Buffer.concat(this.#bulkChunks, this.#bulkBytes)
+    this.#bulkChunks = []
     this.#bulkBytes = 0
     this.#onFrame(frame)
   }

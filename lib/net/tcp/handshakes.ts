@@ -7,7 +7,7 @@ export class TlsHandshakes {
   /** A TLS server that never listens. `start` passes connections to it. */
   readonly #server: Server
   /** Handshakes in progress, by remote address and port. */
-  readonly #handlers = new Map<string, HandshakeHandlers>()
+  readonly #pendingHandshakes = new Map<string, HandshakeHandlers>()
 
   /** @param explain turns a TLS error code into a reason for the operator */
   constructor(options: TlsOptions, explain: (code: string) => string) {
@@ -25,10 +25,10 @@ export class TlsHandshakes {
   /** Starts a handshake. Any bytes already read must have been put back with `unshift`. */
   start(socket: Socket, handlers: HandshakeHandlers): void {
     const key = remoteKey(socket)
-    this.#handlers.set(key, handlers)
+    this.#pendingHandshakes.set(key, handlers)
     socket.on('close', () => {
-      if (this.#handlers.get(key) !== handlers) return
-      this.#handlers.delete(key)
+      if (this.#pendingHandshakes.get(key) !== handlers) return
+      this.#pendingHandshakes.delete(key)
       handlers.rejected('aborted the TLS handshake', 'security')
     })
     this.#server.emit('connection', socket)
@@ -41,8 +41,8 @@ export class TlsHandshakes {
 
   #takeHandlers(socket: TLSSocket): HandshakeHandlers | undefined {
     const key = remoteKey(socket)
-    const handlers = this.#handlers.get(key)
-    this.#handlers.delete(key)
+    const handlers = this.#pendingHandshakes.get(key)
+    this.#pendingHandshakes.delete(key)
     return handlers
   }
 }

@@ -10,7 +10,7 @@ const protocolVersion = versions.hello[1]
 export const maxHelloBytes = 2_048
 
 /** Serials wrap around at this value. */
-export const serialLimit = 2 ** 30
+export const helloSerialModulus = 2 ** 30
 
 /**
  * The first frame in each direction of a connection.
@@ -46,7 +46,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   let at = bytes.writeUInt32BE(bytes.length - preamble.length - headerBytes, preamble.length)
   at = bytes.writeUInt8(protocolVersion, at)
   at += bytes.write(hello.instance, at, 'hex')
-  at = bytes.writeUInt32BE(compressByBits.indexOf(hello.compress) * serialLimit + hello.serial, at)
+  at = bytes.writeUInt32BE(compressByBits.indexOf(hello.compress) * helloSerialModulus + hello.serial, at)
   at = bytes.writeUInt16BE(cluster.length, at)
   at += cluster.copy(bytes, at)
   at = bytes.writeUInt16BE(name.length, at)
@@ -63,23 +63,24 @@ export function decodeHello(frame: Uint8Array): Hello | RejectionReason {
   try {
     const nameAt = 15 + bytes.readUInt16BE(13)
     const end = nameAt + 2 + bytes.readUInt16BE(nameAt)
-    if (end > bytes.length) return malformed
+    if (end > bytes.length) return malformedHello
     const name = utf8.decode(bytes.subarray(nameAt + 2, end))
     const address = parseAddress(name, 1)
-    if (formatAddress(address.host, address.port) !== name) return { ...malformed, reason: 'malformed name in hello' }
+    if (formatAddress(address.host, address.port) !== name)
+      return { ...malformedHello, reason: 'malformed name in hello' }
     const word = bytes.readUInt32BE(9)
     const byte = bytes[end]
     return {
       instance: bytes.toString('hex', 1, 9),
-      serial: word % serialLimit,
+      serial: word % helloSerialModulus,
       cluster: utf8.decode(bytes.subarray(15, nameAt)),
       name,
       compress: byte === undefined ? compressByBits[word >>> 30] : byte < compressByByte.length && compressByByte[byte],
     }
   } catch {
-    return malformed
+    return malformedHello
   }
 }
 
-const malformed: RejectionReason = { cause: 'malformed', reason: 'malformed hello' }
+const malformedHello: RejectionReason = { cause: 'malformed', reason: 'malformed hello' }
 const utf8 = new TextDecoder('utf-8', { fatal: true })

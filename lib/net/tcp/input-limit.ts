@@ -40,7 +40,7 @@ const overrunFactor = 2
 export class InputLimit {
   readonly #baseBudgetMs: number
   readonly #now: () => number
-  readonly #paused = new Set<Pausable>()
+  readonly #pausedSockets = new Set<Pausable>()
   /** The time spent on other work in the previous iteration, or 0 if input didn't have to wait in it. */
   #otherWorkMs = 0
   /** The current iteration's budget, which is undefined until its first read. */
@@ -70,7 +70,7 @@ export class InputLimit {
     if (savedBytes === 0 && budget.spentMs < budget.allowedMs) return
     socket.pause()
     if (at < bytes.length) socket.unshift(bytes.subarray(at))
-    if (savedBytes === 0) this.#paused.add(socket)
+    if (savedBytes === 0) this.#pausedSockets.add(socket)
     else this.#resumeAfterListeners(socket, budget)
   }
 
@@ -84,7 +84,7 @@ export class InputLimit {
     void Promise.resolve().then(() => {
       budget.spentMs += this.#now() - before
       if (budget.spentMs < budget.allowedMs) socket.resume()
-      else this.#paused.add(socket)
+      else this.#pausedSockets.add(socket)
     })
   }
 
@@ -101,10 +101,10 @@ export class InputLimit {
   }
 
   #endIteration(otherWorkMs: number): void {
-    const hasWaited = this.#paused.size > 0
+    const hasWaited = this.#pausedSockets.size > 0
     this.#budget = hasWaited ? this.#startIteration(Math.min(otherWorkMs, this.#otherWorkMs)) : undefined
     this.#otherWorkMs = hasWaited ? otherWorkMs : 0
-    for (const socket of this.#paused) socket.resume()
-    this.#paused.clear()
+    for (const socket of this.#pausedSockets) socket.resume()
+    this.#pausedSockets.clear()
   }
 }

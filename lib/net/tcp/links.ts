@@ -45,10 +45,10 @@ export class LinkTable {
   remove(link: PeerLink): void {
     clearTimeout(link.retryTimer)
     link.retryTimer = undefined
-    link.discard()
+    link.discardFrames()
     this.#links.delete(link.name)
     for (const alias of link.aliases) this.#aliases.delete(alias)
-    for (const connection of [link.dialled, link.connection]) {
+    for (const connection of [link.dialingConnection, link.connection]) {
       if (connection === undefined) continue
       connection.link = undefined
       connection.destroy()

@@ -7,10 +7,21 @@ export type SniffedProtocol = 'peer' | 'tls' | 'http' | 'unknown'
  */
 export const preamble: Uint8Array = Uint8Array.of(0x89, ...Buffer.from('TELEPA\n'))
 
-const methods = ['GET ', 'HEAD ', 'POST ', 'PUT ', 'DELETE ', 'CONNECT ', 'OPTIONS ', 'TRACE ', 'PATCH ', 'PRI ']
+const httpMethodPrefixes = [
+  'GET ',
+  'HEAD ',
+  'POST ',
+  'PUT ',
+  'DELETE ',
+  'CONNECT ',
+  'OPTIONS ',
+  'TRACE ',
+  'PATCH ',
+  'PRI ',
+]
 
 /** Detects a protocol; undefined if more bytes are needed. Eight bytes are always enough. */
-export function sniff(bytes: Uint8Array): SniffedProtocol | undefined {
+export function sniffProtocol(bytes: Uint8Array): SniffedProtocol | undefined {
   const first = Buffer.from(bytes.buffer, bytes.byteOffset, Math.min(bytes.length, preamble.length))
   if (first.length === 0) return undefined
   if (first.equals(preamble.subarray(0, first.length))) return first.length === preamble.length ? 'peer' : undefined
@@ -19,8 +30,8 @@ export function sniff(bytes: Uint8Array): SniffedProtocol | undefined {
     return first[1] === 3 ? 'tls' : 'unknown'
   }
   const text = first.toString('latin1')
-  if (methods.some((method) => text.startsWith(method))) return 'http'
-  return methods.some((method) => method.startsWith(text)) ? undefined : 'unknown'
+  if (httpMethodPrefixes.some((method) => text.startsWith(method))) return 'http'
+  return httpMethodPrefixes.some((method) => method.startsWith(text)) ? undefined : 'unknown'
 }
 
 /**
@@ -29,11 +40,11 @@ export function sniff(bytes: Uint8Array): SniffedProtocol | undefined {
  *
  * @param isPeer checks whether a TLS ClientHello may be from a peer, and returns undefined if more bytes are needed
  */
-export function sniffShared(
+export function sniffSharedPort(
   bytes: Uint8Array,
   isPeer: (hello: Uint8Array) => boolean | undefined,
 ): SniffedProtocol | 'client' | undefined {
-  const protocol = sniff(bytes)
+  const protocol = sniffProtocol(bytes)
   if (protocol === undefined || protocol === 'peer') return protocol
   if (protocol !== 'tls') return 'client'
   const isFromPeer = isPeer(bytes)

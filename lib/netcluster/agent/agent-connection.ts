@@ -21,7 +21,7 @@ export const protocol = 1
 /** Timeout for receiving an agent's hello. */
 const helloTimeoutMs = 5_000
 /** The server stops reading from an agent while more than this many of its bytes are unacknowledged. */
-const windowBytes = 1024 * 1024
+const maxUnackedBytes = 1024 * 1024
 /** An agent that reads nothing for this long is considered stalled, and no longer applies backpressure to others. */
 const stallTimeoutMs = 1_000
 /** Maximum backlog for a stalled agent. Messages beyond that are dropped, and the agent is told how many it missed. */
@@ -30,11 +30,11 @@ const maxBacklogBytes = 16 * 1024 * 1024
 /** Handles the events of an {@link AgentConnection}. */
 export interface AgentConnectionHandlers {
   /** Called when the agent has sent a valid hello. */
-  joined(agent: AgentConnection): void
+  onJoin(agent: AgentConnection): void
   /** Called with messages from the agent, in the order in which they were emitted. */
-  received(agent: AgentConnection, messages: readonly Uint8Array[]): void
+  onMessages(agent: AgentConnection, messages: readonly Uint8Array[]): void
   /** Called when the connection has closed. */
-  left(agent: AgentConnection): void
+  onClose(agent: AgentConnection): void
 }
 
 /** Details about a connected agent, sent in response to a `showclient` request. */
@@ -83,8 +83,8 @@ export class AgentConnection implements BatchTarget {
   readonly closed: Promise<void>
   readonly #socket: Socket
   readonly #handlers: AgentConnectionHandlers
-  readonly #decoder = new FrameDecoder(maxFrameBytes, (frame) => this.#receive(frame))
-  readonly #since = new Date()
+  readonly #decoder = new FrameDecoder(maxFrameBytes, (frame) => this.#handleFrame(frame))
+  readonly #connectedAt = new Date()
   readonly #socketdir: string | undefined
   /** Undefined if the agent is on a release that doesn't read count files. */
   #countFile: MessageCountFile | undefined
@@ -94,10 +94,10 @@ export class AgentConnection implements BatchTarget {
   /** Enforces the hello timeout at first, and detects stalls after that. */
   #timer: NodeJS.Timeout
   /** The messages decoded so far from the current chunk of input. */
-  #messages: Uint8Array[] = []
-  #received = 0
-  #sent = 0
-  #missed = 0
+  #decodedMessages: Uint8Array[] = []
+  #receivedCount = 0
+  #sentCount = 0
+  #missedCount = 0
   /** The total number of messages addressed to the agent, including missed messages and responses. */
   #totalMessages = 0
   /**
@@ -126,7 +126,7 @@ export class AgentConnection implements BatchTarget {
     this.channel = channel
     this.#handlers = handlers
     this.#timer = setTimeout(() => this.destroy(), helloTimeoutMs)
-    socket.on('data', (bytes: Buffer) => this.#read(bytes))
+    socket.on('data', (bytes: Buffer) => this.#handleData(bytes))
     socket.on('error', (error) => log('%s of %s: %s', this.uuid, channel, error.message))
     this.closed = new Promise((resolve) => socket.on('close', () => resolve(this.#handleClose())))
   }
@@ -136,10 +136,10 @@ export class AgentConnection implements BatchTarget {
       uuid: this.uuid,
       channel: this.channel,
       pid: this.#pid,
-      since: this.#since.toISOString(),
-      received: this.#received,
-      sent: this.#sent,
-      missed: this.#missed,
+      since: this.#connectedAt.toISOString(),
+      received: this.#receivedCount,
+      sent: this.#sentCount,
+      missed: this.#missedCount,
       waitingBytes: this.#backlogBytes,
       stalled: this.#isStalled,
     }
@@ -155,9 +155,9 @@ export class AgentConnection implements BatchTarget {
     const { buffers, bytes, messages } = batch
     if (this.#unreportedMisses > 0 || this.#backlogBytes > maxBacklogBytes) {
       this.#unreportedMisses += messages
-      this.#missed += messages
+      this.#missedCount += messages
     } else {
-      this.#sent += messages
+      this.#sentCount += messages
       const held = this.#isStalled ? undefined : batch.retain()
       this.#write(buffers, { bytes, messages, release: held && (() => held.release()) })
     }
@@ -214,30 +214,30 @@ export class AgentConnection implements BatchTarget {
     this.#socket.end()
   }
 
-  #read(bytes: Buffer): void {
+  #handleData(bytes: Buffer): void {
     if (this.#isEnding) return
     const protocolError = this.#decoder.push(bytes) ?? this.#protocolError
     if (protocolError !== undefined) {
       log('%s of %s is disconnected: %s', this.uuid, this.channel, protocolError)
       return this.destroy()
     }
-    const messages = this.#messages
+    const messages = this.#decodedMessages
     if (messages.length === 0) return
-    this.#messages = []
-    this.#received += messages.length
-    this.#handlers.received(this, messages)
+    this.#decodedMessages = []
+    this.#receivedCount += messages.length
+    this.#handlers.onMessages(this, messages)
   }
 
   /** Counts messages as unacknowledged, and returns a function to call once all receivers have accepted them. */
   track(messages: readonly Uint8Array[]): () => void {
     const bytes = messages.reduce((sum, message) => sum + message.length, 0)
     this.#unacknowledgedBytes += bytes
-    if (this.#unacknowledgedBytes > windowBytes) this.#socket.pause()
+    if (this.#unacknowledgedBytes > maxUnackedBytes) this.#socket.pause()
     const batch = { messages: messages.length, isDelivered: false }
     this.#unacknowledgedBatches.push(batch)
     return () => {
       this.#unacknowledgedBytes -= bytes
-      if (this.#unacknowledgedBytes <= windowBytes / 2) this.#socket.resume()
+      if (this.#unacknowledgedBytes <= maxUnackedBytes / 2) this.#socket.resume()
       batch.isDelivered = true
       // Acknowledgments are cumulative, so a later batch that had faster receivers must wait for earlier ones.
       while (this.#unacknowledgedBatches[0]?.isDelivered === true)
@@ -245,29 +245,29 @@ export class AgentConnection implements BatchTarget {
       this.#endIfSettled()
       if (this.#isAcknowledging) return
       this.#isAcknowledging = true
-      setImmediate(() => this.#acknowledge())
+      setImmediate(() => this.#sendAcknowledgment())
     }
   }
 
   /** Acknowledges all delivered messages with a single count, and runs again once that count has been written. */
-  #acknowledge(): void {
+  #sendAcknowledgment(): void {
     const count = this.#deliveredMessages
     this.#isAcknowledging = count > 0 && this.#socket.writable
     if (!this.#isAcknowledging) return
     this.#deliveredMessages = 0
-    this.#send(encodeCount(frameKinds.acknowledged, count), 0, () => this.#acknowledge())
+    this.#send(encodeCount(frameKinds.acknowledged, count), 0, () => this.#sendAcknowledgment())
   }
 
-  #receive(frame: Uint8Array): void {
-    if (!this.#hasJoined) return this.#join(frame)
+  #handleFrame(frame: Uint8Array): void {
+    if (!this.#hasJoined) return this.#handleHello(frame)
     const parts = parseMessageOffsets(frame)
     if (parts === undefined) this.#protocolError = 'not a message'
     else if (readChannel(frame, parts.channelEnd) !== this.channel)
       this.#protocolError = 'a message for a different channel'
-    else this.#messages.push(frame)
+    else this.#decodedMessages.push(frame)
   }
 
-  #join(frame: Uint8Array): void {
+  #handleHello(frame: Uint8Array): void {
     const hello = decodeHandshake(frameKinds.hello, frame)
     if (hello === undefined || hello['protocol'] !== protocol || hello['channel'] !== this.channel) {
       this.#protocolError = 'no hello for this protocol and channel'
@@ -279,7 +279,7 @@ export class AgentConnection implements BatchTarget {
     clearTimeout(this.#timer)
     this.#timer = setTimeout(() => this.#markStalled(), stallTimeoutMs)
     this.#send(encodeHandshake(frameKinds.welcome, { protocol, uuid: this.uuid }))
-    this.#handlers.joined(this)
+    this.#handlers.onJoin(this)
   }
 
   #write(buffers: readonly Uint8Array[], write: PendingWrite): void {
@@ -315,10 +315,10 @@ export class AgentConnection implements BatchTarget {
     if (this.#pendingWrites.length === 0 || this.#socket.destroyed) return
     this.#isStalled = true
     log('%s of %s is stalled', this.uuid, this.channel)
-    this.#releaseAll()
+    this.#releasePendingBatches()
   }
 
-  #releaseAll(): void {
+  #releasePendingBatches(): void {
     for (const write of this.#pendingWrites) {
       const { release } = write
       write.release = undefined
@@ -329,7 +329,7 @@ export class AgentConnection implements BatchTarget {
   #handleClose(): void {
     clearTimeout(this.#timer)
     this.#countFile?.close({ isNeeded: false })
-    this.#releaseAll()
-    this.#handlers.left(this)
+    this.#releasePendingBatches()
+    this.#handlers.onClose(this)
   }
 }

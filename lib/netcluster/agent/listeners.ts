@@ -19,7 +19,7 @@ const maxCachedEvents = 1_024
 /** Stores listeners by pattern, and calls them in registration order. */
 export class PatternListeners {
   #entries: readonly ListenerEntry[] = []
-  readonly #byEvent = new Map<string, readonly ListenerEntry[]>()
+  readonly #matchCache = new Map<string, readonly ListenerEntry[]>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener */
   add(pattern: string | RegExp, listener: NCListener, { once = false } = {}): void {
@@ -40,12 +40,12 @@ export class PatternListeners {
 
   /** Whether an event has any listeners. */
   has(event: string): boolean {
-    return this.#matching(event).length > 0
+    return this.#findMatchingEntries(event).length > 0
   }
 
   /** Calls the listeners that match a packet. Exceptions and promise rejections are passed to `onError`. */
   call(packet: NCPacket, onError: (error: unknown) => void): void {
-    for (const entry of this.#matching(packet.event)) {
+    for (const entry of this.#findMatchingEntries(packet.event)) {
       if (entry.once) {
         if (!this.#entries.includes(entry)) continue
         this.#removeEntry(entry)
@@ -59,12 +59,12 @@ export class PatternListeners {
     }
   }
 
-  #matching(event: string): readonly ListenerEntry[] {
-    let entries = this.#byEvent.get(event)
+  #findMatchingEntries(event: string): readonly ListenerEntry[] {
+    let entries = this.#matchCache.get(event)
     if (entries === undefined) {
       entries = this.#entries.filter((entry) => entry.matches(event))
-      this.#byEvent.set(event, entries)
-      dropOldest(this.#byEvent, maxCachedEvents)
+      this.#matchCache.set(event, entries)
+      dropOldest(this.#matchCache, maxCachedEvents)
     }
     return entries
   }
@@ -75,7 +75,7 @@ export class PatternListeners {
 
   #setEntries(entries: readonly ListenerEntry[]): void {
     this.#entries = entries
-    this.#byEvent.clear()
+    this.#matchCache.clear()
   }
 }
 

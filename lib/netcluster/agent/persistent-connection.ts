@@ -23,7 +23,7 @@ const reconnectHoldMs = 2 * maxRetryDelayMs
 /** A server that is down for longer than this isn't just restarting, so a warning is reported. */
 const reportDownAfterMs = 3_000
 /** Maximum number of unacknowledged bytes. If the server dies, it is unknown whether they were delivered. */
-const windowBytes = 1024 * 1024
+const maxUnackedBytes = 1024 * 1024
 /** The backlog size, in bytes, above which the sender should pause. */
 const highWaterBytes = 1024 * 1024
 /** How long `close` waits for acknowledgments. */
@@ -32,17 +32,17 @@ const closeTimeoutMs = 2_000
 /** Handles the events of a {@link PersistentConnection}. */
 export interface PersistentConnectionHandlers {
   /** Called with the connection's ID once it has been established. */
-  connected(uuid: string): void
+  onConnect(uuid: string): void
   /** Called for each incoming message. */
-  message(frame: Uint8Array): void
+  onMessage(frame: Uint8Array): void
   /** Called when the connection has closed. */
-  disconnected(): void
+  onDisconnect(): void
   /** Called with messages that may not have been delivered. */
-  undelivered(frames: readonly Uint8Array[]): void
+  onUndelivered(frames: readonly Uint8Array[]): void
   /** Called with the number of messages that the server dropped because this agent was too slow. */
-  missed(messages: number): void
+  onMissed(messages: number): void
   /** Called when the backlog is small enough to resume sending. */
-  drained(): void
+  onDrain(): void
 }
 
 /** An agent's connection to a channel. It reconnects automatically until it is closed. */
@@ -99,21 +99,21 @@ export class PersistentConnection {
       path,
       this.channel,
       {
-        message: (frame) => {
+        onMessage: (frame) => {
           this.#accountedMessages++
-          if (!this.#isClosing) this.#handlers.message(frame)
+          if (!this.#isClosing) this.#handlers.onMessage(frame)
         },
-        acknowledged: (messages) => this.#handleAcknowledged(messages),
-        missed: (messages) => this.#handleMissed(messages),
-        closing: () => (this.#isServerClosing = true),
-        closed: () => this.#handleClose(),
+        onAcknowledged: (messages) => this.#handleAcknowledged(messages),
+        onMissed: (messages) => this.#handleMissed(messages),
+        onServerClosing: () => (this.#isServerClosing = true),
+        onClose: () => this.#handleClose(),
       },
       this.#connectController.signal,
     )
     if (this.#connectController.signal.aborted) return this.#connection.destroy()
     this.#hasConnected = true
     this.#isConnectReported = !this.#isClosing
-    if (this.#isConnectReported) this.#handlers.connected(this.#connection.uuid)
+    if (this.#isConnectReported) this.#handlers.onConnect(this.#connection.uuid)
     this.#flush()
   }
 
@@ -157,7 +157,7 @@ export class PersistentConnection {
   #flush(): void {
     const connection = this.#connection
     if (connection === undefined || connection.busy || this.#isHoldingSends) return
-    const frames = this.#buffer.nextBatch(windowBytes, windowBytes)
+    const frames = this.#buffer.nextBatch(maxUnackedBytes, maxUnackedBytes)
     if (frames.length > 0) connection.write(frames, () => this.#flush())
   }
 
@@ -169,7 +169,7 @@ export class PersistentConnection {
 
   #handleMissed(messages: number): void {
     this.#accountedMessages += messages
-    if (messages > 0 && !this.#isClosing) this.#handlers.missed(messages)
+    if (messages > 0 && !this.#isClosing) this.#handlers.onMissed(messages)
   }
 
   #handleClose(): void {
@@ -180,7 +180,7 @@ export class PersistentConnection {
     if (this.#isServerClosing) this.#buffer.rewind()
     const unacknowledged = this.#buffer.takeSent()
     this.#handleMissed(Math.max(0, expectedTotal - this.#accountedMessages))
-    if (this.#isConnectReported) this.#handlers.disconnected()
+    if (this.#isConnectReported) this.#handlers.onDisconnect()
     this.#isConnectReported = false
     this.#reportUndelivered(unacknowledged)
     this.#emitDrainIfNeeded()
@@ -190,12 +190,12 @@ export class PersistentConnection {
   #emitDrainIfNeeded(): void {
     if (!this.#needsDrain || !this.#hasRoom || this.#connectController.signal.aborted) return
     this.#needsDrain = false
-    this.#handlers.drained()
+    this.#handlers.onDrain()
   }
 
   /** Reports frames instead of resending them, because an unacknowledged message may already have been delivered. */
   #reportUndelivered(frames: readonly Uint8Array[]): void {
-    if (frames.length > 0) this.#handlers.undelivered(frames)
+    if (frames.length > 0) this.#handlers.onUndelivered(frames)
   }
 
   async #reconnect(): Promise<void> {

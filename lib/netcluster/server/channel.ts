@@ -14,9 +14,9 @@ const maxAgents = 4_096
 const closeTimeoutMs = 5_000
 
 /** Handles the events of a {@link Channel}. */
-export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'received'> {
+export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'onMessages'> {
   /** Called if messages were lost when the channel closed. */
-  failed(error: Error): void
+  onError(error: Error): void
 }
 
 /** A channel: the socket on which the server listens, and the agents connected to it. */
@@ -27,16 +27,16 @@ export class Channel {
   readonly agents = new Map<string, AgentConnection>()
   /** All connections, including those that haven't sent a hello yet. */
   readonly #connections = new Set<AgentConnection>()
-  readonly #failed: ChannelHandlers['failed']
+  readonly #onError: ChannelHandlers['onError']
   #isActive = false
 
-  private constructor(name: string, socketdir: string | undefined, { received, failed }: ChannelHandlers) {
+  private constructor(name: string, socketdir: string | undefined, { onMessages, onError }: ChannelHandlers) {
     this.name = name
-    this.#failed = failed
+    this.#onError = onError
     const handlers: AgentConnectionHandlers = {
-      joined: (agent) => this.agents.set(agent.uuid, agent),
-      received,
-      left: (agent) => {
+      onJoin: (agent) => this.agents.set(agent.uuid, agent),
+      onMessages,
+      onClose: (agent) => {
         this.agents.delete(agent.uuid)
         this.#connections.delete(agent)
       },
@@ -92,7 +92,7 @@ export class Channel {
       const message =
         `up to ${unflushedMessages} messages were lost: ` +
         `${agent} did not read them within ${closeTimeoutMs} ms of shutdown`
-      this.#failed(reportLostMessages('ERR_TIMEOUT', unflushedMessages, message))
+      this.#onError(reportLostMessages('ERR_TIMEOUT', unflushedMessages, message))
     }
   }
 }

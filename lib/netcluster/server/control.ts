@@ -28,8 +28,8 @@ export interface ControlledServer {
  */
 export class ControlHandler {
   readonly #server: ControlledServer
-  #pending = 0
-  #lastRequest: Promise<void> = Promise.resolve()
+  #pendingCount = 0
+  #requestQueue: Promise<void> = Promise.resolve()
 
   constructor(server: ControlledServer) {
     this.#server = server
@@ -37,22 +37,22 @@ export class ControlHandler {
 
   /** Handles a message on the `control` channel, if it is a request. */
   receive(agent: AgentConnection, frame: Uint8Array): void {
-    const event = eventIfRequest(frame)
+    const event = parseRequestEvent(frame)
     if (event === undefined) return
-    if (this.#pending >= maxPendingRequests) return this.#respond(agent, event, busyResponse())
-    this.#pending++
-    this.#lastRequest = this.#lastRequest.then(async () => {
+    if (this.#pendingCount >= maxPendingRequests) return this.#respond(agent, event, busyResponse())
+    this.#pendingCount++
+    this.#requestQueue = this.#requestQueue.then(async () => {
       try {
-        this.#respond(agent, event, await this.#serve(event, decodePacket(frame).data))
+        this.#respond(agent, event, await this.#handleRequest(event, decodePacket(frame).data))
       } catch (error) {
         this.#respond(agent, event, errorResponse(error))
       } finally {
-        this.#pending--
+        this.#pendingCount--
       }
     })
   }
 
-  async #serve(event: string, data: unknown): Promise<unknown> {
+  async #handleRequest(event: string, data: unknown): Promise<unknown> {
     switch (event) {
       case 'nc-control-showconfig':
         return this.#server.showConfig()
@@ -101,7 +101,7 @@ export class ControlHandler {
 const requestEvents = ['showconfig', 'showchannel', 'showclient', 'reloadconfig'].map((name) => `nc-control-${name}`)
 
 /** Returns a message's event name if it is a request, and undefined otherwise. */
-function eventIfRequest(frame: Uint8Array): string | undefined {
+function parseRequestEvent(frame: Uint8Array): string | undefined {
   try {
     const { event } = decodePacket(frame)
     return event.startsWith('nc-control-') && !event.endsWith('-response') ? event : undefined

@@ -30,7 +30,7 @@ export interface DiscoveryOptions {
   /** This server's beacon. */
   readonly beacon: Beacon
   /** Called once with the address of each other server in the cluster. */
-  readonly found: (address: string) => void
+  readonly onServerFound: (address: string) => void
 }
 
 /**
@@ -57,7 +57,7 @@ export class MulticastDiscovery {
     this.#options = options
     this.#codec = new BeaconCodec(options.network)
     this.#socket = createSocket({ type: 'udp4', reuseAddr: true })
-    this.#socket.on('message', (bytes, from) => this.#receive(bytes, from))
+    this.#socket.on('message', (bytes, from) => this.#handleDatagram(bytes, from))
   }
 
   /** Joins the multicast group. Rejects with a system error if multicast isn't available. */
@@ -86,7 +86,7 @@ export class MulticastDiscovery {
       throw error
     }
     socket.on('error', (error) => log('multicast: %s', error.message))
-    discovery.#announce()
+    discovery.#sendBeacon()
     return discovery
   }
 
@@ -95,21 +95,21 @@ export class MulticastDiscovery {
     this.#socket.close()
   }
 
-  #announce(): void {
+  #sendBeacon(): void {
     const { port, group, beacon } = this.#options
     this.#socket.send(this.#codec.encode(beacon), port, group, (error) => error && log('multicast: %s', error.message))
-    this.#announceIn(this.#intervalMs)
+    this.#scheduleBeacon(this.#intervalMs)
     this.#intervalMs = Math.min(maxBeaconIntervalMs, 2 * this.#intervalMs)
   }
 
-  #announceIn(ms: number): void {
+  #scheduleBeacon(ms: number): void {
     clearTimeout(this.#timer)
     this.#nextBeaconAt = Date.now() + ms
-    this.#timer = setTimeout(() => this.#announce(), ms)
+    this.#timer = setTimeout(() => this.#sendBeacon(), ms)
     this.#timer.unref()
   }
 
-  #receive(bytes: Uint8Array, from: RemoteInfo): void {
+  #handleDatagram(bytes: Uint8Array, from: RemoteInfo): void {
     const beacon = this.#codec.decode(bytes)
     const own = this.#options.beacon
     if (beacon === undefined || beacon.cluster !== own.cluster || beacon.session === own.session) return
@@ -119,10 +119,10 @@ export class MulticastDiscovery {
     const address = formatAddress(from.address, beacon.port)
     if (!this.#addresses.has(address) && this.#addresses.size < maxDiscoveredServers) {
       this.#addresses.add(address)
-      this.#options.found(address)
+      this.#options.onServerFound(address)
     }
     // Respond to a new server promptly, but send at most one beacon per `responseDelayMs`.
     this.#intervalMs = minBeaconIntervalMs
-    if (this.#nextBeaconAt > Date.now() + responseDelayMs) this.#announceIn(responseDelayMs)
+    if (this.#nextBeaconAt > Date.now() + responseDelayMs) this.#scheduleBeacon(responseDelayMs)
   }
 }

@@ -14,7 +14,7 @@ export function reportLostMessages(
     subject: 'netcluster server',
     cause: message,
     remedy,
-    reportLostMessages: 'messages',
+    lossKind: 'messages',
     count,
     isHandled: true,
   })

@@ -43,9 +43,9 @@ const maxBatchBytes = maxFrameBytes + 1024 * 1024
 /** Handles the events of a {@link ServerNetwork}. */
 export interface NetworkHandlers {
   /** Called with messages from another server, in the order in which it sent them. */
-  received(messages: readonly Uint8Array[]): void
+  onMessages(messages: readonly Uint8Array[]): void
   /** Called with a non-fatal error. */
-  failed(error: Error): void
+  onError(error: Error): void
 }
 
 /** A published message count, tagged with a session ID. */
@@ -72,11 +72,11 @@ export class ServerNetwork implements BatchTarget {
   /** The other servers, keyed by peer name. Bounded by the number of known peers. */
   readonly #servers = new Map<string, RemoteServer>()
   /** Servers whose peers have been forgotten, keyed by session ID. Bounded by {@link maxForgottenServers}. */
-  readonly #forgotten = new Map<string, RemoteServer>()
+  readonly #forgottenServers = new Map<string, RemoteServer>()
   /** Welcomes that the local peer hasn't accepted for sending yet, keyed by the recipient's peer name. */
   readonly #pendingWelcomes = new Map<string, MessageCount>()
   /** Batches that have been sent, but are retained until the peer drains, to apply backpressure. */
-  readonly #retained: MessageBatch[] = []
+  readonly #retainedBatches: MessageBatch[] = []
   /** The number of messages that the peer rejected and that haven't been reported yet. */
   #unreportedLosses = 0
   #lossCause: unknown
@@ -99,14 +99,14 @@ export class ServerNetwork implements BatchTarget {
       ...(settings.network === undefined ? {} : { network: settings.network }),
     })
     getPeerPort(this.#peer).registerLayerPrefix('netcluster:')
-    this.#peer.on('drain', () => this.#retained.splice(0).forEach((batch) => batch.release()))
-    this.#peer.on('peer:forgotten', (name) => this.#forget(name))
+    this.#peer.on('drain', () => this.#retainedBatches.splice(0).forEach((batch) => batch.release()))
+    this.#peer.on('peer:forgotten', (name) => this.#forgetServer(name))
     this.#peer.on('events:missed', (name, count) => {
       if (this.#servers.get(name)?.session.counts === true) return
       const message = `missed ${count} batches of one or more messages from the server ${name}`
-      handlers.failed(reportLostMessages('ERR_OVERLOAD', count, message))
+      handlers.onError(reportLostMessages('ERR_OVERLOAD', count, message))
     })
-    this.#peer.know(sessionKey, (name, session) => this.#welcome(name, session))
+    this.#peer.know(sessionKey, (name, session) => this.#welcomeNewSession(name, session))
     this.#peer.know(sentCountKey, (name, count) => this.#receiveCount(name, count))
     this.#peer.know(`${welcomeKeyPrefix}*`, (name, count) => {
       if (isMessageCount(count)) this.#receiveWelcome(name, ...count)
@@ -138,43 +138,50 @@ export class ServerNetwork implements BatchTarget {
   deliver(batch: MessageBatch): void {
     this.#sendWelcomes()
     this.#sentCount += batch.messages
-    this.#publishLater()
+    this.#schedulePublish()
     try {
       const hasRoom = this.#peer.say(batchEvent, Buffer.concat(batch.buffers), eventTtlMs)
-      if (!hasRoom) this.#retained.push(batch.retain())
+      if (!hasRoom) this.#retainedBatches.push(batch.retain())
     } catch (error) {
       this.#unreportedLosses += batch.messages
       this.#lossCause = error
       // Report now, because the publish timer doesn't run after closing, and a reload can still route messages here.
-      if (this.#isClosed) this.#reportLost()
+      if (this.#isClosed) this.#reportUnsentMessages()
     }
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
     this.#discovery?.close()
-    if (this.#publishTimer !== undefined) this.#publish()
+    if (this.#publishTimer !== undefined) this.#publishSentCount()
     await this.#peer.stop()
-    for (const batch of this.#retained.splice(0)) batch.release()
+    for (const batch of this.#retainedBatches.splice(0)) batch.release()
   }
 
   async #open(): Promise<void> {
     const { seeds, addr, port, cluster, network } = this.#settings
     await this.#peer.start().ready()
-    this.#peer.on('error', (error) => this.#handlers.failed(error))
-    getPeerPort(this.#peer).publishStart()
+    this.#peer.on('error', (error) => this.#handlers.onError(error))
+    getPeerPort(this.#peer).publishStartTime()
     this.#peer.set(sessionKey, this.#session)
     const own = parseAddress(this.#peer.name)
     const beacon = { cluster, port: own.port, session: this.#session.id }
-    const found = (address: string): void => {
+    const onServerFound = (address: string): void => {
       log('found %s by multicast', address)
       this.#peer.addPeer(address)
     }
     try {
-      this.#discovery = await MulticastDiscovery.open({ group: addr, port, host: own.host, network, beacon, found })
+      this.#discovery = await MulticastDiscovery.open({
+        group: addr,
+        port,
+        host: own.host,
+        network,
+        beacon,
+        onServerFound,
+      })
     } catch (error) {
       log('no multicast on %s: %s', own.host, error)
-      if (seeds.length === 0) this.#handlers.failed(error as Error)
+      if (seeds.length === 0) this.#handlers.onError(error as Error)
     }
   }
 
@@ -186,12 +193,12 @@ export class ServerNetwork implements BatchTarget {
   }
 
   /** Sends a welcome if another server has published a new session. */
-  #welcome(name: string, session: unknown): void {
+  #welcomeNewSession(name: string, session: unknown): void {
     if (!isServerSession(session) || this.#servers.get(name)?.session.id === session.id) return
     const port = getPeerPort(this.#peer)
-    const startedLater = port.startOf(name) > port.startOf(this.#peer.name)
-    this.#servers.set(name, this.#forgotten.get(session.id) ?? new RemoteServer(session, startedLater))
-    this.#forgotten.delete(session.id)
+    const startedLater = port.getStartTime(name) > port.getStartTime(this.#peer.name)
+    this.#servers.set(name, this.#forgottenServers.get(session.id) ?? new RemoteServer(session, startedLater))
+    this.#forgottenServers.delete(session.id)
     this.#pendingWelcomes.set(name, [session.id, this.#sentCount])
     this.#sendWelcomes()
   }
@@ -207,26 +214,26 @@ export class ServerNetwork implements BatchTarget {
     }
   }
 
-  #forget(name: string): void {
+  #forgetServer(name: string): void {
     const server = this.#servers.get(name)
     if (server === undefined) return
     this.#servers.delete(name)
     this.#pendingWelcomes.delete(name)
-    this.#forgotten.set(server.session.id, server)
-    dropOldest(this.#forgotten, maxForgottenServers)
+    this.#forgottenServers.set(server.session.id, server)
+    dropOldest(this.#forgottenServers, maxForgottenServers)
     this.#tryToWrite(() => this.#peer.delete(welcomeKeyPrefix + escapeForKey(name)))
   }
 
-  #publishLater(): void {
-    if (!this.#isClosed) this.#publishTimer ??= setTimeout(() => this.#publish(), publishDelayMs)
+  #schedulePublish(): void {
+    if (!this.#isClosed) this.#publishTimer ??= setTimeout(() => this.#publishSentCount(), publishDelayMs)
   }
 
-  #publish(): void {
+  #publishSentCount(): void {
     clearTimeout(this.#publishTimer)
     this.#publishTimer = undefined
     this.#sendWelcomes()
     this.#tryToWrite(() => this.#peer.set(sentCountKey, [this.#session.id, this.#sentCount] satisfies MessageCount))
-    this.#reportLost()
+    this.#reportUnsentMessages()
   }
 
   /** Runs a write. If the peer rejects it, schedules another publish and returns false. */
@@ -236,17 +243,17 @@ export class ServerNetwork implements BatchTarget {
       return true
     } catch (error) {
       log('%s', error)
-      this.#publishLater()
+      this.#schedulePublish()
       return false
     }
   }
 
-  #reportLost(): void {
+  #reportUnsentMessages(): void {
     if (this.#unreportedLosses === 0) return
     const count = this.#unreportedLosses
     const message = `${count} messages were not sent to the network`
     this.#unreportedLosses = 0
-    this.#handlers.failed(reportLostMessages('ERR_OVERLOAD', count, message, this.#lossCause))
+    this.#handlers.onError(reportLostMessages('ERR_OVERLOAD', count, message, this.#lossCause))
   }
 
   #receiveWelcome(name: string, id: string, sent: number | undefined): void {
@@ -261,24 +268,24 @@ export class ServerNetwork implements BatchTarget {
     const server = this.#servers.get(name)
     const missed = isMessageCount(count) && count[0] === server?.session.id ? server.takeMissedCount(count[1]) : 0
     if (missed === 0) return
-    this.#handlers.failed(
+    this.#handlers.onError(
       reportLostMessages('ERR_OVERLOAD', missed, `missed ${missed} messages from the server ${name}`),
     )
   }
 
   #receiveBatch(name: string, batch: Uint8Array): void {
     const server = this.#servers.get(name)
-    if (server?.sendsNewMessages !== true || !(batch instanceof Uint8Array)) {
+    if (server?.areMessagesCurrent !== true || !(batch instanceof Uint8Array)) {
       return log('ignored messages that %s sent before its welcome', name)
     }
     const messages: Uint8Array[] = []
     const decoder = new FrameDecoder(maxFrameBytes, (frame) => messages.push(frame))
     const decodeError = decoder.push(batch)
-    if (decodeError !== undefined || decoder.pending || !messages.every(parseMessageOffsets)) {
+    if (decodeError !== undefined || decoder.hasPartialFrame || !messages.every(parseMessageOffsets)) {
       return log('ignored invalid messages from %s', name)
     }
     server.recordReceived(messages.length)
-    this.#handlers.received(messages)
+    this.#handlers.onMessages(messages)
   }
 }
 

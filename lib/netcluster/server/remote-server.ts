@@ -37,7 +37,7 @@ export class RemoteServer {
   }
 
   /** Whether any message that arrives from the other server from now on was sent after this server started. */
-  get sendsNewMessages(): boolean {
+  get areMessagesCurrent(): boolean {
     return this.#startedLater || this.#hasWelcomed
   }
 

@@ -14,15 +14,15 @@ const welcomeTimeoutMs = 5_000
 /** Handles the events of a {@link ServerConnection}. */
 export interface ServerConnectionHandlers {
   /** Called for each incoming message. */
-  message(frame: Uint8Array): void
+  onMessage(frame: Uint8Array): void
   /** Called with the number of messages that the server has delivered, counting from the oldest unacknowledged one. */
-  acknowledged(messages: number): void
+  onAcknowledged(messages: number): void
   /** Called with the number of messages that the server dropped because this agent was too slow. */
-  missed(messages: number): void
+  onMissed(messages: number): void
   /** Called when the server is shutting down. It hasn't accepted any of the unacknowledged messages. */
-  closing(): void
+  onServerClosing(): void
   /** Called when the connection has closed. */
-  closed(): void
+  onClose(): void
 }
 
 type WriteCallback = (error?: Error | null) => void
@@ -97,10 +97,10 @@ export class ServerConnection {
       const decoder = new FrameDecoder(maxFrameBytes, (frame) => {
         if (socket.destroyed) return
         if (connection === undefined) return welcome(frame)
-        if (frame[0] === frameKinds.message) handlers.message(frame)
-        else if (frame[0] === frameKinds.acknowledged) handlers.acknowledged(decodeCount(frame))
-        else if (frame[0] === frameKinds.missed) handlers.missed(decodeCount(frame))
-        else if (frame[0] === frameKinds.closing) handlers.closing()
+        if (frame[0] === frameKinds.message) handlers.onMessage(frame)
+        else if (frame[0] === frameKinds.acknowledged) handlers.onAcknowledged(decodeCount(frame))
+        else if (frame[0] === frameKinds.missed) handlers.onMissed(decodeCount(frame))
+        else if (frame[0] === frameKinds.closing) handlers.onServerClosing()
       })
       const hello = encodeHandshake(frameKinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
       socket.on('connect', () => encodeFrames([hello]).forEach((buffer) => socket.write(buffer)))
@@ -111,7 +111,7 @@ export class ServerConnection {
       socket.on('error', (error: NodeJS.ErrnoException) => fail(connectError(error, channel, path)))
       socket.on('close', () => {
         if (connection === undefined) fail(deniedError(channel, `${path} was closed immediately`))
-        else handlers.closed()
+        else handlers.onClose()
       })
     })
   }

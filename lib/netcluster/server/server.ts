@@ -51,11 +51,11 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   readonly #channels = new Map<string, Channel>()
   #settings: ServerSettings | undefined
   #network: ServerNetwork | undefined
-  #addressCheck: NodeJS.Timeout | undefined
+  #addressPollTimer: NodeJS.Timeout | undefined
   /** The destinations for each channel's messages. */
   #routes = new Map<string, { readonly channels: readonly Channel[]; readonly network: BatchTarget | undefined }>()
   /** The most recent start, reload or stop operation. The next one waits for it. */
-  #lastChange: Promise<unknown> = Promise.resolve()
+  #operationQueue: Promise<unknown> = Promise.resolve()
 
   /**
    * Opens the channels and joins the network. If seeds are configured, it waits up to 2 s for another server. Does
@@ -100,7 +100,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   stop(): Promise<void> {
     return this.#enqueue(async () => {
       this.#settings = undefined
-      clearInterval(this.#addressCheck)
+      clearInterval(this.#addressPollTimer)
       this.#routes.clear()
       const channels = [...this.#channels.values()]
       this.#channels.clear()
@@ -125,8 +125,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   #enqueue(change: () => Promise<void>): Promise<void> {
-    const changed = outsideRequest(() => this.#lastChange.then(change).catch(throwRedacted))
-    this.#lastChange = changed.catch(() => undefined)
+    const changed = outsideRequest(() => this.#operationQueue.then(change).catch(throwRedacted))
+    this.#operationQueue = changed.catch(() => undefined)
     return changed
   }
 
@@ -164,8 +164,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
         for (const name of names) {
           opened.push(
             await Channel.open(name, socketdir, {
-              received: (agent, messages) => this.#routeFromAgent(agent, messages),
-              failed: (error) => this.#report(error),
+              onMessages: (agent, messages) => this.#routeFromAgent(agent, messages),
+              onError: (error) => this.#reportError(error),
             }),
           )
         }
@@ -183,9 +183,9 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     await this.#network?.close()
     this.#network = undefined
     try {
-      this.#network = await this.#join(settings)
+      this.#network = await this.#joinNetwork(settings)
     } catch (error) {
-      if (before !== undefined) this.#network = await this.#join(before)
+      if (before !== undefined) this.#network = await this.#joinNetwork(before)
       if (before !== undefined) this.#updateRoutes(before)
       throw error
     }
@@ -196,7 +196,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
    * loopback, where no other machine can reach it.
    */
   #pollForExternalAddress(settings: ServerSettings): void {
-    clearInterval(this.#addressCheck)
+    clearInterval(this.#addressPollTimer)
     if (!settings.connecttonet || settings.listen !== undefined) return
     if (this.address !== undefined && !this.address.startsWith('127.0.0.1:')) return
     const move = async (): Promise<void> => {
@@ -204,24 +204,24 @@ export class NCServer extends EventEmitter<NCServerEvents> {
       try {
         await this.#network?.close()
         this.#network = undefined
-        this.#network = await this.#join(settings)
+        this.#network = await this.#joinNetwork(settings)
       } finally {
         this.#updateRoutes(settings)
         this.#pollForExternalAddress(settings)
       }
     }
-    this.#addressCheck = setInterval(() => {
+    this.#addressPollTimer = setInterval(() => {
       if (firstExternalAddress() === undefined) return
-      clearInterval(this.#addressCheck)
-      this.#enqueue(move).catch((error: Error) => this.#report(error))
+      clearInterval(this.#addressPollTimer)
+      this.#enqueue(move).catch((error: Error) => this.#reportError(error))
     }, addressPollIntervalMs).unref()
   }
 
-  async #join(settings: ServerSettings): Promise<ServerNetwork | undefined> {
+  async #joinNetwork(settings: ServerSettings): Promise<ServerNetwork | undefined> {
     if (!settings.connecttonet) return undefined
     return ServerNetwork.open(settings, {
-      received: (messages) => this.#routeFromNetwork(messages),
-      failed: (error) => this.#report(error),
+      onMessages: (messages) => this.#routeFromNetwork(messages),
+      onError: (error) => this.#reportError(error),
     })
   }
 
@@ -235,7 +235,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   #routeFromAgent(agent: AgentConnection, messages: readonly Uint8Array[]): void {
-    if (this.#settings?.channels.get(agent.channel)?.dumptoconsole) print(messages)
+    if (this.#settings?.channels.get(agent.channel)?.dumptoconsole) printMessages(messages)
     const batch = new MessageBatch(messages, agent.track(messages))
     const route = this.#routes.get(agent.channel)
     for (const channel of route?.channels ?? []) channel.deliver(batch, agent)
@@ -250,7 +250,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
    * network.
    */
   #routeFromNetwork(messages: readonly Uint8Array[]): void {
-    if (this.#settings?.dumpnet) print(messages)
+    if (this.#settings?.dumpnet) printMessages(messages)
     for (const [name, group] of groupByChannel(messages)) {
       if (name === controlChannel) continue
       const batch = new MessageBatch(group, () => undefined)
@@ -259,7 +259,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     }
   }
 
-  #report(error: Error): void {
+  #reportError(error: Error): void {
     log('%s', error.message)
     if (this.listenerCount('error') > 0) this.emit('error', error)
     else warnUnhandledError(error)
@@ -288,7 +288,7 @@ function redactNetworkKey(config: NCConfig): object {
   return config.network === undefined ? config : { ...config, network: '(secret)' }
 }
 
-function print(messages: readonly Uint8Array[]): void {
+function printMessages(messages: readonly Uint8Array[]): void {
   for (const message of messages) {
     try {
       console.log(formatPacket(decodePacket(message)))

@@ -11,7 +11,7 @@ import { MissedEventCheck } from './missed-events.js'
 import type { CheckDeps } from './deps.js'
 import { PathCheck } from './paths.js'
 import { RejectionCheck } from './rejections.js'
-import { advertKey, advertName, decodeProblems, encodeProblems } from './reports.js'
+import { problemsAdvertisementKey, problemsAdvertisementName, decodeProblems, encodeProblems } from './reports.js'
 import { SeedCheck } from './seeds.js'
 import { StalledReplicationCheck } from './stalled-replication.js'
 
@@ -51,11 +51,11 @@ export class Diagnosis {
   #publishedRevision = 0
   #isAdvertised = false
   /** The subjects of the warnings that were printed. */
-  readonly #warned = new Set<string>()
+  readonly #printedWarnings = new Set<string>()
   /** Set while the peer runs. */
   #checks: Checks | undefined
-  #cancel: (() => void) | undefined
-  #dueAt = Infinity
+  #cancelTimer: (() => void) | undefined
+  #nextCheckAt = Infinity
   #checkedAt = Infinity
   #resumedAt = -Infinity
 
@@ -97,14 +97,14 @@ export class Diagnosis {
 
   stopping(): void {
     const { problems } = this.#deps
-    this.#cancel?.()
-    this.#dueAt = this.#checkedAt = Infinity
+    this.#cancelTimer?.()
+    this.#nextCheckAt = this.#checkedAt = Infinity
     this.#checks?.missed.check()
     this.#checks = undefined
     problems.isEnabled = false
     problems.clear()
     // Publishes the empty list, because the local log survives a shutdown and would show old problems after a restart.
-    this.#publish()
+    this.#publishProblems()
     this.#remoteProblems.clear()
   }
 
@@ -138,25 +138,28 @@ export class Diagnosis {
   }
 
   /** Publishes the problems of this peer if they have changed. */
-  #publish(): void {
+  #publishProblems(): void {
     const deps = this.#deps
     const { revision } = deps.problems
     if (revision === this.#publishedRevision) return
     const value = encodeProblems(deps.problems.active)
     try {
-      if ((value !== undefined || this.#isAdvertised) && !deps.advertise(advertName, value)) return
+      if ((value !== undefined || this.#isAdvertised) && !deps.advertise(problemsAdvertisementName, value)) return
       this.#isAdvertised = value !== undefined
     } catch {
       // The list doesn't fit in a small `maxValueBytes`. Withdraw the previous list, which is now outdated.
-      this.#isAdvertised &&= !deps.advertise(advertName, undefined)
+      this.#isAdvertised &&= !deps.advertise(problemsAdvertisementName, undefined)
     }
     this.#publishedRevision = revision
   }
 
   #applyRemoteProblems(notice: Notice): void {
-    if (notice.kind === 'set' && notice.key === advertKey)
+    if (notice.kind === 'set' && notice.key === problemsAdvertisementKey)
       this.#remoteProblems.set(notice.peer, decodeProblems(notice.value))
-    else if (notice.kind === 'peer:forgotten' || (notice.kind === 'delete' && notice.key === advertKey)) {
+    else if (
+      notice.kind === 'peer:forgotten' ||
+      (notice.kind === 'delete' && notice.key === problemsAdvertisementKey)
+    ) {
       this.#remoteProblems.delete(notice.peer)
     }
   }
@@ -166,8 +169,9 @@ export class Diagnosis {
     const now = clock.now()
     this.#checkedAt = now
     // Checks keep a fixed rhythm even if one runs a little early or late, because they measure time in intervals.
-    this.#dueAt = (Math.abs(now - this.#dueAt) < checkIntervalMs / 2 ? this.#dueAt : now) + checkIntervalMs
-    this.#cancel = coalescer.after(this.#dueAt - now, () => this.#check())
+    this.#nextCheckAt =
+      (Math.abs(now - this.#nextCheckAt) < checkIntervalMs / 2 ? this.#nextCheckAt : now) + checkIntervalMs
+    this.#cancelTimer = coalescer.after(this.#nextCheckAt - now, () => this.#check())
   }
 
   #check(): void {
@@ -192,7 +196,7 @@ export class Diagnosis {
       checks?.missed.check()
       problems.expire()
     }
-    this.#publish()
+    this.#publishProblems()
   }
 
   /** Prints why the peer can't connect. Metrics and the dashboard already show that as a problem. */
@@ -200,8 +204,8 @@ export class Diagnosis {
     if (!this.#deps.isReal || this.#deps.problems.hasLogger) return
     const shortage = findDescriptorShortage(this.#deps.problems.active)
     const warning = shortage ? ({ ...shortage, code: 'ERR_OVERLOAD' } as const) : this.#checks?.seeds.warning()
-    if (warning === undefined || this.#warned.has(warning.subject)) return
-    this.#warned.add(warning.subject)
+    if (warning === undefined || this.#printedWarnings.has(warning.subject)) return
+    this.#printedWarnings.add(warning.subject)
     printWarning(warning)
   }
 

@@ -12,7 +12,7 @@ export class LimitCheck {
   readonly #deps: CheckDeps
   /** The options whose limits have been reported as near. */
   readonly #nearLimit = new Set<string>()
-  #dueAt = 0
+  #nextCheckAt = 0
   #rejectedWrites: number
 
   constructor(deps: CheckDeps) {
@@ -21,8 +21,8 @@ export class LimitCheck {
   }
 
   check(now: number): void {
-    if (now < this.#dueAt) return
-    this.#dueAt = now + checkIntervalMs
+    if (now < this.#nextCheckAt) return
+    this.#nextCheckAt = now + checkIntervalMs
     const { view, problems } = this.#deps
     const { config, tableStats: shared } = view
     const { refused } = view.stats

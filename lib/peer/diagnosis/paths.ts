@@ -40,9 +40,9 @@ export class PathCheck {
   /**
    * How long each observer has failed to respond to datagrams or, if UDP is disabled, how long it has been an observer.
    */
-  #unconfirmedMs = new Map<string, number>()
+  #noUDPResponseMs = new Map<string, number>()
   #datagramsIn = 0
-  #silentMs = 0
+  #udpSilentMs = 0
 
   /** @param peersUnableToReachUs returns the peers that report being unable to reach this one */
   constructor(
@@ -65,11 +65,11 @@ export class PathCheck {
   check(elapsedMs: number): void {
     const { view, transport } = this.#deps
     const { udp } = view.config
-    const before = this.#unconfirmedMs
-    this.#unconfirmedMs = new Map(view.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + elapsedMs]))
-    for (const [peer, ms] of this.#unconfirmedMs) if (ms === (udp ? elapsedMs : observerDialAfterMs)) this.probe(peer)
+    const before = this.#noUDPResponseMs
+    this.#noUDPResponseMs = new Map(view.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + elapsedMs]))
+    for (const [peer, ms] of this.#noUDPResponseMs) if (ms === (udp ? elapsedMs : observerDialAfterMs)) this.probe(peer)
     const { datagramsIn } = transport.traffic
-    this.#silentMs = datagramsIn === this.#datagramsIn ? this.#silentMs + elapsedMs : 0
+    this.#udpSilentMs = datagramsIn === this.#datagramsIn ? this.#udpSilentMs + elapsedMs : 0
     this.#datagramsIn = datagramsIn
     for (const [peer, probe] of this.#probes) this.#checkAddress(peer, probe)
     if (!this.#checkOwnAddress() && udp) this.#checkUDP()
@@ -98,7 +98,8 @@ export class PathCheck {
       if (isReached) this.#probes.delete(peer)
     }
     // Don't dial the loopback address of a peer on another machine, because this peer might connect to itself.
-    const isElsewhere = view.config.udp && this.#unconfirmedMs.has(peer) && isLocal(peer) && !isLocal(view.name)
+    const isElsewhere =
+      view.config.udp && this.#noUDPResponseMs.has(peer) && hasLoopbackAddress(peer) && !hasLoopbackAddress(view.name)
     if (isElsewhere) onDialResult(false)
     else transport.reaches?.(peer).then(onDialResult, () => onDialResult(false))
   }
@@ -116,7 +117,7 @@ export class PathCheck {
         kind: 'address',
         subject: '',
         cause: `${formatShortList(peers)} cannot reach this peer at its address ${name}`,
-        remedy: isLocal(name)
+        remedy: hasLoopbackAddress(name)
           ? 'set the address option to one that other machines can reach'
           : 'set the address option to one that the other peers can reach, check bind, and open the port for TCP ' +
             'and UDP',
@@ -130,7 +131,7 @@ export class PathCheck {
     const { view, transport, clock, problems } = this.#deps
     const { heartbeatIntervalMs } = view.config
     const reportDelayMs = (beats: number): number => Math.max(minReportDelayMs, beats * heartbeatIntervalMs)
-    const isSilent = this.#silentMs >= reportDelayMs(heartbeatsIfUDPSilent)
+    const isSilent = this.#udpSilentMs >= reportDelayMs(heartbeatsIfUDPSilent)
     // Keep the lower threshold while the problem is active, so that a single incoming datagram doesn't clear it.
     const thresholdMs = reportDelayMs(
       isSilent || problems.counts.udp > 0 ? heartbeatsIfUDPSilent : heartbeatsIfUDPActive,
@@ -140,7 +141,7 @@ export class PathCheck {
       !this.#probes.has(peer) &&
       view.peer(peer, clock.now())?.muteMs === 0 &&
       transport.progressOf?.(peer) !== 'failing'
-    const mute = [...this.#unconfirmedMs].filter(([peer, ms]) => ms >= thresholdMs && hasTCP(peer))
+    const mute = [...this.#noUDPResponseMs].filter(([peer, ms]) => ms >= thresholdMs && hasTCP(peer))
     // With a wrong clock, datagrams do arrive but are rejected, so UDP isn't to blame.
     if (mute.length === 0 || problems.counts.clock > 0) return
     problems.report(
@@ -163,6 +164,6 @@ export class PathCheck {
   }
 }
 
-function isLocal(peer: string): boolean {
+function hasLoopbackAddress(peer: string): boolean {
   return isLoopback(parseAddress(peer).host)
 }

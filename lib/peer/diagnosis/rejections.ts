@@ -8,7 +8,7 @@ import type { CheckDeps } from './deps.js'
 const reportAfterMs = 3_000
 /** How long a rejection is remembered. A misconfigured peer retries sooner than this. */
 const problemTtlMs = 15_000
-const maxSources = 256
+const maxTrackedRejections = 256
 
 /**
  * Reports recurring rejections as problems, such as a mismatched key or cluster name, clock skew or an exceeded limit.
@@ -16,7 +16,7 @@ const maxSources = 256
 export class RejectionCheck {
   readonly #deps: CheckDeps
   /** The times of the first and latest rejection, keyed by problem kind and host. */
-  readonly #sources = new Map<string, { readonly firstAt: number; lastAt: number }>()
+  readonly #rejectionTimes = new Map<string, { readonly firstAt: number; lastAt: number }>()
 
   constructor(deps: CheckDeps) {
     this.#deps = deps
@@ -31,11 +31,11 @@ export class RejectionCheck {
     if (finding.kind === 'limit') return problems.report(finding)
     const now = clock.now()
     const key = `${finding.kind} ${host}`
-    const known = this.#sources.get(key)
+    const known = this.#rejectionTimes.get(key)
     const source = known !== undefined && now < known.lastAt + problemTtlMs ? known : { firstAt: now, lastAt: now }
     source.lastAt = now
-    this.#sources.set(key, source)
-    dropOldest(this.#sources, maxSources)
+    this.#rejectionTimes.set(key, source)
+    dropOldest(this.#rejectionTimes, maxTrackedRejections)
     if (now >= source.firstAt + reportAfterMs) problems.report(finding, problemTtlMs)
   }
 

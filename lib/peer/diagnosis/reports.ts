@@ -3,20 +3,20 @@ import { systemKey } from '../names.js'
 import { maxProblemsPerKind, type Problem, problemKinds, maxProblemTextLength } from '../health/problems.js'
 
 /** The name of the advert that lists a peer's problems as JSON. Earlier releases forward it without reading it. */
-export const advertName = 'health'
-export const advertKey = systemKey(advertName)
+export const problemsAdvertisementName = 'health'
+export const problemsAdvertisementKey = systemKey(problemsAdvertisementName)
 /** Maximum size of the advert. Larger adverts from other peers are ignored, and the local one omits problems to fit. */
-const maxAdvertBytes = 16 << 10
+const maxAdvertisementBytes = 16 << 10
 
 export function encodeProblems(problems: readonly Problem[]): Uint8Array | undefined {
   if (problems.length === 0) return undefined
   const bytes = new TextEncoder().encode(JSON.stringify(problems))
-  return bytes.length <= maxAdvertBytes ? bytes : encodeProblems(problems.slice(0, -1))
+  return bytes.length <= maxAdvertisementBytes ? bytes : encodeProblems(problems.slice(0, -1))
 }
 
 export function decodeProblems(bytes: Uint8Array): Problem[] {
   try {
-    const list: unknown = bytes.length > maxAdvertBytes ? [] : JSON.parse(new TextDecoder().decode(bytes))
+    const list: unknown = bytes.length > maxAdvertisementBytes ? [] : JSON.parse(new TextDecoder().decode(bytes))
     return (list as Problem[])
       .filter(isProblem)
       .slice(0, maxProblemsPerKind * problemKinds.length)

@@ -9,9 +9,9 @@ const reportAfterMs = 15_000
 /** Log entries or a response that this peer is waiting for from another peer. */
 interface PendingTransfer {
   /** How long there has been no progress while the other peer's heartbeats kept arriving. */
-  ms: number
+  stalledMs: number
   /** The number of the other peer's latest heartbeat. `silentMs` is the time since it arrived. */
-  beat: number
+  lastHeartbeat: number
   silentMs: number
   /** Whether the delay is known to indicate a problem, rather than just a busy connection. */
   isAbnormal: boolean
@@ -47,7 +47,7 @@ export class StalledReplicationCheck {
     const before = new Map(this.#transfers)
     const stuck = new Set<string>()
     const track = (key: string, peer: string, { isAbnormal }: { isAbnormal: boolean }): void => {
-      const transfer = before.get(key) ?? { ms: 0, beat: 0, silentMs: 0, isAbnormal }
+      const transfer = before.get(key) ?? { stalledMs: 0, lastHeartbeat: 0, silentMs: 0, isAbnormal }
       this.#transfers.set(key, transfer)
       transfer.isAbnormal ||= isAbnormal
       if (this.#isOverdue(transfer, peer, elapsedMs)) stuck.add(peer)
@@ -67,15 +67,15 @@ export class StalledReplicationCheck {
    */
   #isOverdue(transfer: PendingTransfer, peer: string, elapsedMs: number): boolean {
     const { view } = this.#deps
-    const beat = view.peer(peer)?.beat ?? 0
+    const heartbeat = view.peer(peer)?.beat ?? 0
     transfer.silentMs += elapsedMs
-    if (beat !== transfer.beat) {
+    if (heartbeat !== transfer.lastHeartbeat) {
       // An observer gets every second heartbeat.
-      transfer.ms += Math.min(transfer.silentMs, 2 * view.config.heartbeatIntervalMs + elapsedMs)
+      transfer.stalledMs += Math.min(transfer.silentMs, 2 * view.config.heartbeatIntervalMs + elapsedMs)
       transfer.silentMs = 0
-      transfer.beat = beat
+      transfer.lastHeartbeat = heartbeat
     }
-    return transfer.isAbnormal && transfer.ms >= reportAfterMs
+    return transfer.isAbnormal && transfer.stalledMs >= reportAfterMs
   }
 
   #report(peers: readonly string[]): void {

@@ -28,7 +28,7 @@ export interface DeliveryDeps {
   /** Used to check whether a handler has stopped the peer, in which case the rest of the batch isn't delivered. */
   readonly lifecycle: PeerLifecycle
   /** Returns the timestamp of a believed key's latest deletion, or 0 if none is remembered. */
-  deletionStamp(key: string): number
+  getDeletionTimestamp(key: string): number
   /** Called when a local key has changed. */
   onLocalWrite(): void
   rejected(from: string, reason: string, cause: RejectionCause): void
@@ -39,11 +39,11 @@ export class Delivery {
   /** Handlers registered with `hear`, called with `(data, fromPeer, event)`. */
   readonly hearHandlers = new Topics<Handler>()
   /** Handlers registered with `know`, called with `(peer, value, key, expiresAt)`. */
-  readonly knows = new Topics<Handler>()
+  readonly knowHandlers = new Topics<Handler>()
   readonly beliefs: Beliefs
   readonly #deps: DeliveryDeps
   /** Local key expirations left undelivered at shutdown. They are delivered before the first batch after a restart. */
-  readonly #postponed: Notice[] = []
+  readonly #postponedExpirations: Notice[] = []
 
   constructor(deps: DeliveryDeps) {
     this.#deps = deps
@@ -54,13 +54,13 @@ export class Delivery {
       clock,
       isRunning: () => deps.lifecycle.isRunning,
       delayJoined: () => deps.lifecycle.delayJoined(),
-      deletionStamp: (key) => deps.deletionStamp(key),
+      getDeletionTimestamp: (key) => deps.getDeletionTimestamp(key),
       onLocalWrite: () => deps.onLocalWrite(),
       onAdopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
         // One request's `believe` or `set` can run other requests' handlers, which must not see its async context.
-        outsideRequest(() => this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)]))
+        outsideRequest(() => this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)]))
       },
       onError: (error) => deps.announcer.report(error),
     })
@@ -69,7 +69,10 @@ export class Delivery {
   /** Delivers a batch. While the peer leaves, only notices about omitted entries are delivered. */
   notices(batch: readonly Notice[]): void {
     const { lifecycle, gossip, stamps } = this.#deps
-    const all = this.#postponed.length > 0 && lifecycle.isRunning ? [...this.#postponed.splice(0), ...batch] : batch
+    const all =
+      this.#postponedExpirations.length > 0 && lifecycle.isRunning
+        ? [...this.#postponedExpirations.splice(0), ...batch]
+        : batch
     /** Cached until the next delivery, because only a handler can add a listener or stop the peer during the batch. */
     let ignoresKeys: boolean | undefined
     for (const notice of all) {
@@ -79,15 +82,15 @@ export class Delivery {
       }
       ignoresKeys = undefined
       if (lifecycle.isRunning) this.#deliver(notice)
-      else if (notice.kind === 'expired' && notice.peer === gossip.view.name) this.#postponed.push(notice)
-      else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
+      else if (notice.kind === 'expired' && notice.peer === gossip.view.name) this.#postponedExpirations.push(notice)
+      else if (notice.kind === 'incomplete') this.#reportOversizedEntries(notice)
       else if (notice.kind === 'event') gossip.unheard(notice.peer, notice.sequence ?? Infinity)
     }
   }
 
   #hasNoKeyHandler(): boolean {
     const { announcer } = this.#deps
-    return this.knows.isEmpty && this.beliefs.isEmpty && !announcer.isHeard('set') && !announcer.isWanted('set')
+    return this.knowHandlers.isEmpty && this.beliefs.isEmpty && !announcer.isHeard('set') && !announcer.isWanted('set')
   }
 
   /** Notifies `know` handlers and `set` listeners that another peer has set a key. */
@@ -96,10 +99,10 @@ export class Delivery {
     key: string,
     value: unknown,
     expiresAt: number | undefined,
-    knows = this.knows.find(key),
+    knowHandlers = this.knowHandlers.find(key),
   ): void {
     const { announcer } = this.#deps
-    this.#call(knows, key, [peer, value, key, expiresAt])
+    this.#callHandlers(knowHandlers, key, [peer, value, key, expiresAt])
     announcer.announce('set', peer, key, value, expiresAt)
     announcer.announceIn('set', key, peer, value, expiresAt)
   }
@@ -127,7 +130,7 @@ export class Delivery {
       case 'missed':
         return void announcer.announceIn('events', 'missed', notice.peer, notice.count)
       case 'peer:new':
-        return this.#deliverPeer(notice.peer, notice.incarnation, notice.metadata)
+        return this.#deliverNewPeer(notice.peer, notice.incarnation, notice.metadata)
       case 'peer:start':
         if (channel.start.hasSubscribers) channel.start.publish({ self, peer: notice.peer })
         return void announcer.announceIn('peer', 'start', notice.peer)
@@ -154,7 +157,7 @@ export class Delivery {
       case 'founded':
         return
       case 'incomplete':
-        return this.#deliverIncomplete(notice)
+        return this.#reportOversizedEntries(notice)
       case 'omitted':
         return this.beliefs.onValueOmitted(key, notice.head)
       case 'reunited':
@@ -164,7 +167,7 @@ export class Delivery {
     }
   }
 
-  #deliverIncomplete({ owner, by, cause, limit }: Extract<Notice, { kind: 'incomplete' }>): void {
+  #reportOversizedEntries({ owner, by, cause, limit }: Extract<Notice, { kind: 'incomplete' }>): void {
     const bytes = cause === 'maxValueBytes' ? limit - stampBytes : limit
     const why = cause === 'source' ? 'that of the peer that passed them on' : `its ${cause} is ${bytes}`
     const reason = `${by} leaves out entries of ${owner} that are over the limit: ${why}`
@@ -177,10 +180,10 @@ export class Delivery {
     const { announcer, state, stamps } = this.#deps
     stamps.observe(value)
     this.beliefs.onRemoteSet(peer, key, value, deadline)
-    const knows = this.knows.find(key)
-    if (knows.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
+    const knowHandlers = this.knowHandlers.find(key)
+    if (knowHandlers.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
     const decoded = state.decode(peer, value, stampBytes)
-    if (decoded !== undecodable) this.emitSet(peer, key, decoded, state.unixTime(deadline), knows)
+    if (decoded !== undecodable) this.emitSet(peer, key, decoded, state.toUnixTime(deadline), knowHandlers)
   }
 
   #deliverEvent(peer: string, event: string, value: Uint8Array): void {
@@ -189,7 +192,7 @@ export class Delivery {
     if (handlers.length === 0 && !announcer.isWanted('say')) return
     const data = state.decode(peer, value, 0)
     if (data === undecodable) return
-    this.#call(handlers, event, [data, peer, event])
+    this.#callHandlers(handlers, event, [data, peer, event])
     announcer.announceIn('say', event, data, peer)
   }
 
@@ -197,10 +200,10 @@ export class Delivery {
     const { announcer, state } = this.#deps
     if (!announcer.isWanted('key')) return
     const decoded = state.decode(peer, value, stampBytes)
-    if (decoded !== undecodable) announcer.announceIn('key', 'expired', peer, key, decoded, state.unixTime(deadline))
+    if (decoded !== undecodable) announcer.announceIn('key', 'expired', peer, key, decoded, state.toUnixTime(deadline))
   }
 
-  #deliverPeer(name: string, incarnation: number, encoded: Uint8Array): void {
+  #deliverNewPeer(name: string, incarnation: number, encoded: Uint8Array): void {
     const { announcer, gossip, state } = this.#deps
     if (channel.new.hasSubscribers) channel.new.publish({ self: gossip.view.name, peer: name })
     const { host: address, port } = parseAddress(name)
@@ -209,7 +212,7 @@ export class Delivery {
     announcer.announceIn('peer', 'new', { name, address, port, incarnation, metadata })
   }
 
-  #call(subscriptions: readonly Subscription<Handler>[], name: string, values: readonly unknown[]): void {
+  #callHandlers(subscriptions: readonly Subscription<Handler>[], name: string, values: readonly unknown[]): void {
     const { announcer } = this.#deps
     for (const { active, handler } of subscriptions) if (active) announcer.call(handler, name, values)
   }

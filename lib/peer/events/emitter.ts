@@ -54,7 +54,7 @@ export class Emitter extends Base {
    * Caches the listeners for single-segment names. It is bounded because only the library's own event names are looked
    * up.
    */
-  readonly #cached = new Map<string, readonly ListenerFn[]>()
+  readonly #listenerCache = new Map<string, readonly ListenerFn[]>()
   #reporter: Reporter | undefined
 
   constructor() {
@@ -123,8 +123,8 @@ export class Emitter extends Base {
   }
 
   #cachedListeners(name: string): readonly ListenerFn[] {
-    let found = this.#cached.get(name)
-    if (!found) this.#cached.set(name, (found = this.listeners([name])))
+    let found = this.#listenerCache.get(name)
+    if (!found) this.#listenerCache.set(name, (found = this.listeners([name])))
     return found
   }
 
@@ -132,8 +132,8 @@ export class Emitter extends Base {
    * Adds a listener. Call counting and deferral are implemented here, because EventEmitter2 never removes a deferred
    * `once` listener and skips some deferred calls.
    */
-  #add(
-    way: 'push' | 'unshift',
+  #addListener(
+    insertMethod: 'push' | 'unshift',
     name: event | eventNS,
     times: number,
     listener: ListenerFn,
@@ -147,21 +147,21 @@ export class Emitter extends Base {
     }
     // EventEmitter2 interprets `false` as `{ async: true }`.
     const given = options === true ? { promisify: true } : options === false ? { async: true } : (options ?? {})
-    const call = given.async || given.nextTick || given.promisify ? this.#deferred(listener, given) : listener
+    const call = given.async || given.nextTick || given.promisify ? this.#deferListener(listener, given) : listener
     let left = times
     const counted = (...values: unknown[]): unknown => {
-      if (--left === 0) this.#remove(name, counted)
+      if (--left === 0) this.#removeListener(name, counted)
       return call.apply(this, values)
     }
     // As in Node.js, `off` finds a wrapper by its `listener` property.
     const stored = times === Infinity && call === listener ? listener : Object.assign(counted, { listener })
     const branch = this.#tree.getOrCreate(toPath(name))
-    branch.listeners[way](stored)
-    this.#cached.clear()
+    branch.listeners[insertMethod](stored)
+    this.#listenerCache.clear()
     this.#warnIfLeaking(branch)
     if (!given.objectify) return this
     const off = (): Listener => {
-      this.#remove(name, stored)
+      this.#removeListener(name, stored)
       return handle
     }
     const handle: Listener = { emitter: this, event: name, listener: stored, off }
@@ -169,8 +169,8 @@ export class Emitter extends Base {
   }
 
   /** Removes a listener from exactly this name or pattern. Returns whether it was there. */
-  #remove(name: event | eventNS, listener: ListenerFn): boolean {
-    this.#cached.clear()
+  #removeListener(name: event | eventNS, listener: ListenerFn): boolean {
+    this.#listenerCache.clear()
     return this.#tree.get(toPath(name))?.remove(listener) ?? false
   }
 
@@ -196,7 +196,7 @@ export class Emitter extends Base {
     return results
   }
 
-  #deferred(listener: ListenerFn, options: OnOptions): (...values: unknown[]) => unknown {
+  #deferListener(listener: ListenerFn, options: OnOptions): (...values: unknown[]) => unknown {
     const { nextTick, promisify = listener.constructor.name === 'AsyncFunction' } = options
     const later = (act: () => void): void => void (nextTick ? process.nextTick(act) : setImmediate(act))
     return (...values) => {
@@ -211,12 +211,12 @@ export class Emitter extends Base {
 
   /** Adds a listener. */
   override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    return this.#add('push', name, Infinity, listener, options)
+    return this.#addListener('push', name, Infinity, listener, options)
   }
 
   /** Alias for `on`. */
   override addListener(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    return this.#add('push', name, Infinity, listener, options)
+    return this.#addListener('push', name, Infinity, listener, options)
   }
 
   /** Adds a listener that runs before the existing ones. */
@@ -225,12 +225,12 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('unshift', name, Infinity, listener, options)
+    return this.#addListener('unshift', name, Infinity, listener, options)
   }
 
   /** Adds a listener for the next time only. */
   override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this | Listener {
-    return this.#add('push', name, 1, listener, options)
+    return this.#addListener('push', name, 1, listener, options)
   }
 
   /** Adds a one-time listener that runs before the existing ones. */
@@ -239,7 +239,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('unshift', name, 1, listener, options)
+    return this.#addListener('unshift', name, 1, listener, options)
   }
 
   /** Adds a listener that is removed after the given number of calls. */
@@ -249,7 +249,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('push', name, times, listener, options)
+    return this.#addListener('push', name, times, listener, options)
   }
 
   /** Adds a listener that runs before the existing ones, and is removed after the given number of calls. */
@@ -259,7 +259,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('unshift', name, times, listener, options)
+    return this.#addListener('unshift', name, times, listener, options)
   }
 
   /** Waits for the next event with the given name, and resolves to its arguments. */
@@ -273,8 +273,8 @@ export class Emitter extends Base {
     const bound = typeof given?.filter === 'function' ? { ...given, filter: given.filter.bind(this) } : given
     const waiting = relay.waitFor('event', bound)
     const forward = (...values: unknown[]): void => void relay.emit('event', ...values)
-    relay.on('removeListener', () => this.#remove(name, forward))
-    this.#add('push', name, Infinity, forward, undefined)
+    relay.on('removeListener', () => this.#removeListener(name, forward))
+    this.#addListener('push', name, Infinity, forward, undefined)
     return waiting
   }
 
@@ -313,8 +313,8 @@ export class Emitter extends Base {
    */
   override off(name: event | eventNS, listener: ListenerFn): this {
     if (typeof listener !== 'function') return super.off(name, listener)
-    if (this.#remove(name, listener)) return this
-    for (const branch of this.#tree.matching(toPath(name), 'given')) branch.remove(listener)
+    if (this.#removeListener(name, listener)) return this
+    for (const branch of this.#tree.findBranches(toPath(name), 'given')) branch.remove(listener)
     return this
   }
 
@@ -328,8 +328,8 @@ export class Emitter extends Base {
    * aren't removed.
    */
   override removeAllListeners(name?: event | eventNS): this {
-    this.#cached.clear()
-    for (const branch of this.#tree.matching(toPath(name === undefined ? '**' : name), 'given')) branch.clear()
+    this.#listenerCache.clear()
+    for (const branch of this.#tree.findBranches(toPath(name === undefined ? '**' : name), 'given')) branch.clear()
     return this
   }
 

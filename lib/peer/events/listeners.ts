@@ -86,7 +86,7 @@ export class ListenerBranch {
   /**
    * Returns the matching branches that have listeners, in EventEmitter2's order: literal segments, then `*`, then `**`.
    */
-  matching(path: Path, wildcards: WildcardMode): Set<ListenerBranch> {
+  findBranches(path: Path, wildcards: WildcardMode): Set<ListenerBranch> {
     const found = new Set<ListenerBranch>()
     this.#collect(path, 0, wildcards, found)
     return found
@@ -95,7 +95,8 @@ export class ListenerBranch {
   /** Returns a snapshot of the listeners on all matching branches. */
   find(path: Path, wildcards: WildcardMode): ListenerFn[] {
     const found: ListenerFn[] = []
-    for (const { listeners } of this.matching(path, wildcards)) for (const listener of listeners) found.push(listener)
+    for (const { listeners } of this.findBranches(path, wildcards))
+      for (const listener of listeners) found.push(listener)
     return found
   }
 

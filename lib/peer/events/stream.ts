@@ -101,9 +101,9 @@ export class Stream<T> implements AsyncIterableIterator<T> {
   }
 
   #push(item: T): void {
-    const { unread } = this.#queue
-    if (unread.length === this.#maxBufferSize) {
-      unread.shift()
+    const { unreadItems } = this.#queue
+    if (unreadItems.length === this.#maxBufferSize) {
+      unreadItems.shift()
       this.missed++
     }
     this.#queue.push(item)

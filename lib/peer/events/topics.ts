@@ -9,9 +9,9 @@ export class Topics<Handler> {
   /** The root for names without wildcards. Its children are keyed by the whole name. */
   readonly #exactRoot = new Branch<Handler>(undefined, '')
   readonly #wildcardRoot = new Branch<Handler>(undefined, '')
-  #serial = 0
+  #nextSequence = 0
   /** Incremented for each segment that a lookup reads, so that a branch is visited at most once per segment. */
-  #step = 0
+  #lookupStep = 0
 
   /** Whether no handlers are registered. */
   get isEmpty(): boolean {
@@ -21,9 +21,9 @@ export class Topics<Handler> {
   /** Adds a handler, and returns a function that removes it. */
   add(pattern: string, handler: Handler): () => void {
     const branch =
-      parsePattern(pattern)?.reduce((parent, segment) => parent.child(segment), this.#wildcardRoot) ??
-      this.#exactRoot.child(pattern)
-    const subscription: Subscription<Handler> = { handler, serial: this.#serial++, active: true }
+      parsePattern(pattern)?.reduce((parent, segment) => parent.getOrCreateChild(segment), this.#wildcardRoot) ??
+      this.#exactRoot.getOrCreateChild(pattern)
+    const subscription: Subscription<Handler> = { handler, sequence: this.#nextSequence++, active: true }
     branch.add(subscription)
     return () => {
       if (subscription.active) branch.remove(subscription)
@@ -36,27 +36,27 @@ export class Topics<Handler> {
    * list is a snapshot, so check `active` to skip handlers that have since been removed.
    */
   find(name: string): readonly Subscription<Handler>[] {
-    const exact = this.#exactRoot.children?.get(name)?.subscriptions ?? none
+    const exact = this.#exactRoot.children?.get(name)?.subscriptions ?? noSubscriptions
     if (this.#wildcardRoot.children === undefined) return exact
-    const branches = this.#matching(name)
+    const branches = this.#findMatchingBranches(name)
     const wild =
       branches.length > 1
-        ? branches.flatMap(({ subscriptions }) => subscriptions).sort((a, b) => a.serial - b.serial)
-        : (branches[0]?.subscriptions ?? none)
+        ? branches.flatMap(({ subscriptions }) => subscriptions).sort((a, b) => a.sequence - b.sequence)
+        : (branches[0]?.subscriptions ?? noSubscriptions)
     return exact.length === 0 ? wild : [...exact, ...wild]
   }
 
   /** Returns the branches whose patterns match a name, without duplicates. */
-  #matching(name: string): Branch<Handler>[] {
+  #findMatchingBranches(name: string): Branch<Handler>[] {
     let branches: Branch<Handler>[] = []
-    this.#step++
+    this.#lookupStep++
     this.#visit(this.#wildcardRoot, branches)
     for (let start = 0; start <= name.length && !branches.every(matchesAnySuffix);) {
       const colon = name.indexOf(':', start)
       const end = colon < 0 ? name.length : colon
       const segment = name.slice(start, end)
       const next: Branch<Handler>[] = []
-      this.#step++
+      this.#lookupStep++
       for (const branch of branches) {
         if (branch.isGlobstar) this.#visit(branch, next)
         this.#visit(branch.children?.get(segment), next)
@@ -70,8 +70,8 @@ export class Topics<Handler> {
 
   /** Adds a branch to the matches, along with its `**` child, because `**` can match zero segments. */
   #visit(branch: Branch<Handler> | undefined, branches: Branch<Handler>[]): void {
-    if (branch === undefined || branch.visitedAtStep === this.#step) return
-    branch.visitedAtStep = this.#step
+    if (branch === undefined || branch.visitedAtStep === this.#lookupStep) return
+    branch.visitedAtStep = this.#lookupStep
     const any = branch.children?.get('**')
     const isOnlyPath = any !== undefined && !branch.isGlobstar && branch.children?.size === 1 && !branch.isSubscribed
     if (!isOnlyPath) branches.push(branch)
@@ -83,7 +83,7 @@ export class Topics<Handler> {
 export interface Subscription<Handler> {
   readonly handler: Handler
   /** A sequence number that gives the registration order. */
-  readonly serial: number
+  readonly sequence: number
   active: boolean
 }
 
@@ -96,7 +96,7 @@ class Branch<Handler> {
   readonly isGlobstar: boolean
   readonly #parent: Branch<Handler> | undefined
   readonly #segment: string
-  #subscribed: Set<Subscription<Handler>> | undefined
+  #subscriptionSet: Set<Subscription<Handler>> | undefined
   #snapshot: readonly Subscription<Handler>[] | undefined
 
   constructor(parent: Branch<Handler> | undefined, segment: string) {
@@ -106,15 +106,15 @@ class Branch<Handler> {
   }
 
   get isSubscribed(): boolean {
-    return this.#subscribed !== undefined
+    return this.#subscriptionSet !== undefined
   }
 
   get subscriptions(): readonly Subscription<Handler>[] {
-    return this.#subscribed === undefined ? none : (this.#snapshot ??= [...this.#subscribed])
+    return this.#subscriptionSet === undefined ? noSubscriptions : (this.#snapshot ??= [...this.#subscriptionSet])
   }
 
   /** Finds or creates a child. */
-  child(segment: string): Branch<Handler> {
+  getOrCreateChild(segment: string): Branch<Handler> {
     const children = (this.children ??= new Map<string, Branch<Handler>>())
     let child = children.get(segment)
     if (child === undefined) children.set(segment, (child = new Branch(this, segment)))
@@ -122,13 +122,13 @@ class Branch<Handler> {
   }
 
   add(subscription: Subscription<Handler>): void {
-    this.#subscribed = (this.#subscribed ?? new Set()).add(subscription)
+    this.#subscriptionSet = (this.#subscriptionSet ?? new Set()).add(subscription)
     this.#snapshot = undefined
   }
 
   remove(subscription: Subscription<Handler>): void {
-    this.#subscribed?.delete(subscription)
-    if (this.#subscribed?.size === 0) this.#subscribed = undefined
+    this.#subscriptionSet?.delete(subscription)
+    if (this.#subscriptionSet?.size === 0) this.#subscriptionSet = undefined
     this.#snapshot = undefined
     Branch.#prune(this)
   }
@@ -142,7 +142,7 @@ class Branch<Handler> {
   }
 }
 
-const none: readonly never[] = []
+const noSubscriptions: readonly never[] = []
 
 /** Whether a branch is a trailing `**`, which matches the rest of any name. */
 function matchesAnySuffix({ isGlobstar, children }: Branch<unknown>): boolean {

@@ -22,9 +22,9 @@ const latencyBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
 /** A peer's gauges and its counters since creation. Events only increment counters; the rest is computed on read. */
 export class Counters {
   /** Local writes. */
-  readonly own = { set: 0, delete: 0, say: 0 }
+  readonly localWrites = { set: 0, delete: 0, say: 0 }
   /** Remote writes, and local keys that expired. */
-  readonly heard = { set: 0, delete: 0, expired: 0, say: 0, missed: 0 }
+  readonly remoteWrites = { set: 0, delete: 0, expired: 0, say: 0, missed: 0 }
   /** Membership changes. */
   readonly peers = { new: 0, start: 0, left: 0, failed: 0, forgotten: 0, suspect: 0, trust: 0 }
   /** Frames that the peer's layers have sent and received, and their total size. */
@@ -35,7 +35,7 @@ export class Counters {
    * Replication latency in seconds, from when a value is set until it arrives here, measured with both peers' wall
    * clocks. Values set before their peer was discovered are excluded, because their age isn't latency.
    */
-  readonly delays = new Distribution(latencyBuckets)
+  readonly replicationLatency = new Distribution(latencyBuckets)
   readonly view: GossipView
   /** When counting started, in Unix milliseconds. */
   readonly createdAt: number
@@ -100,13 +100,13 @@ export class Counters {
     switch (notice.kind) {
       case 'delete':
       case 'expired':
-        this.heard[notice.kind]++
+        this.remoteWrites[notice.kind]++
         return
       case 'event':
-        this.heard.say++
+        this.remoteWrites.say++
         return
       case 'missed':
-        this.heard.missed += notice.count
+        this.remoteWrites.missed += notice.count
         return
       case 'peer:new':
         this.peers.new++
@@ -133,9 +133,9 @@ export class Counters {
   }
 
   #countRemoteSet(value: Uint8Array, discoveredAt: number): void {
-    this.heard.set++
+    this.remoteWrites.set++
     const at = writeTimeMs(value) ?? -Infinity
     if (at < discoveredAt) return
-    this.delays.add(Math.max(0, this.#deps.clock.wall() - at) / 1_000)
+    this.replicationLatency.add(Math.max(0, this.#deps.clock.wall() - at) / 1_000)
   }
 }

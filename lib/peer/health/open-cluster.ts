@@ -7,7 +7,7 @@ import type { Settings } from '../option-checks.js'
  * Warns if other machines can reach the peer and its cluster has neither a custom name nor a key. Two such clusters
  * merge permanently if one of them reuses the address of a dead peer from the other.
  */
-export function warnIfOpen({ bind, security, transport, gossip }: Settings, reporter: Reporter): void {
+export function warnIfClusterIsOpen({ bind, security, transport, gossip }: Settings, reporter: Reporter): void {
   const isIsolated = isLoopback(bind) || security !== undefined || gossip.cluster !== defaultConfig.cluster
   if (isIsolated || transport !== undefined) return
   const cause =

@@ -71,7 +71,7 @@ export class Problems implements ReportSink {
   /** The total number of problems that have started, by kind. */
   readonly startedCounts = zeroCounts()
   /** Loss totals, keyed by what was lost and the error code. Bounded because both come from fixed sets. */
-  readonly losses = new Map<string, { readonly what: string; readonly code: string; count: number }>()
+  readonly losses = new Map<string, { readonly what: string; readonly code: string; recordReport: number }>()
   /** How many warnings were reported, by code. */
   readonly warnings = new Map<string, number>()
   readonly #clock: Clock
@@ -102,14 +102,14 @@ export class Problems implements ReportSink {
   }
 
   /** Counts a loss or a warning, and shows it as a problem. */
-  count({ code, subject, cause, remedy = 'correct the call', reportLostMessages, count = 1, error }: Report): void {
-    if (reportLostMessages === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
+  recordReport({ code, subject, cause, remedy = 'correct the call', lossKind, count = 1, error }: Report): void {
+    if (lossKind === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
     else {
-      const sum = this.losses.get(`${reportLostMessages} ${code}`) ?? { what: reportLostMessages, code, count: 0 }
-      sum.count += count
-      this.losses.set(`${reportLostMessages} ${code}`, sum)
+      const sum = this.losses.get(`${lossKind} ${code}`) ?? { what: lossKind, code, recordReport: 0 }
+      sum.recordReport += count
+      this.losses.set(`${lossKind} ${code}`, sum)
     }
-    const kind = reportLostMessages === undefined ? 'warning' : reportLostMessages === 'pushes' ? 'push' : 'loss'
+    const kind = lossKind === undefined ? 'warning' : lossKind === 'pushes' ? 'push' : 'loss'
     // The code replaces the subject of an error, because that subject is a stack, which other peers must not see.
     this.#activate({ kind, subject: error === undefined ? subject : code, cause, remedy }, defaultProblemTtlMs)
   }
@@ -121,7 +121,7 @@ export class Problems implements ReportSink {
 
   /** Logs an informational message. */
   logInfo(text: string): void {
-    this.#log('info', oneLine(text))
+    this.#log('info', toSafeLine(text))
   }
 
   get hasLogger(): boolean {
@@ -144,7 +144,7 @@ export class Problems implements ReportSink {
     if (known !== undefined) known.endsAt = Math.max(known.endsAt, now + ttlMs)
     if (known !== undefined || this.#counts[kind] >= maxProblemsPerKind) return false
     const since = Math.round(this.#clock.wall())
-    const problem = { kind, subject: oneLine(subject), cause: oneLine(cause), remedy: oneLine(remedy), since }
+    const problem = { kind, subject: toSafeLine(subject), cause: toSafeLine(cause), remedy: toSafeLine(remedy), since }
     this.#active.set(key, { problem, startedAt: now, endsAt: now + ttlMs })
     this.#counts[kind]++
     this.startedCounts[kind]++
@@ -197,10 +197,14 @@ export function shortErrorMessage(thrown: unknown): string {
 }
 
 function formatLogLine({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
-  return formatReport({ cause: oneLine(cause), detail: detail && oneLine(detail), remedy: remedy && oneLine(remedy) })
+  return formatReport({
+    cause: toSafeLine(cause),
+    detail: detail && toSafeLine(detail),
+    remedy: remedy && toSafeLine(remedy),
+  })
 }
 
-function oneLine(text: string): string {
+function toSafeLine(text: string): string {
   return escapeControls(redact(text)).slice(0, maxProblemTextLength)
 }
 

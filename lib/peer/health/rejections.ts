@@ -24,7 +24,7 @@ export class Rejections {
   /** Hosts and reasons reported in this interval. */
   #reported = new Set<string>()
   #intervalEndsAt = -Infinity
-  #unreported = 0
+  #unreportedCount = 0
 
   constructor(now: () => number, report: (rejection: Rejection) => void) {
     this.#now = now
@@ -35,7 +35,7 @@ export class Rejections {
   add(address: string, reason: string, kind: RejectionKind): void {
     this.total++
     this.byKind[kind]++
-    this.#unreported++
+    this.#unreportedCount++
     const now = this.#now()
     if (now >= this.#intervalEndsAt) {
       this.#intervalEndsAt = now + intervalMs
@@ -44,8 +44,8 @@ export class Rejections {
     const key = `${address.replace(/:\d+$/, '')} ${reason}`
     if (this.#reported.size >= maxReportsPerInterval || this.#reported.has(key)) return
     this.#reported.add(key)
-    const count = this.#unreported
-    this.#unreported = 0
+    const count = this.#unreportedCount
+    this.#unreportedCount = 0
     this.#report({ address, reason, count })
   }
 }

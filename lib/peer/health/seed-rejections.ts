@@ -24,7 +24,7 @@ const remedies: Partial<Record<RejectionKind, string>> = {
   blocked: blockedRemedy,
 }
 
-type SeedStates = Pick<
+type SeedStateView = Pick<
   GossipView,
   'deadMemberAt' | 'isComplete' | 'isFounder' | 'isJoined' | 'peers' | 'seedAddresses' | 'seedsListedAt'
 >
@@ -39,7 +39,7 @@ export interface SeedRejection {
   readonly since: number
 }
 
-interface Entry {
+interface RejectionEntry {
   readonly rejection: SeedRejection
   readonly kind: RejectionKind
   readonly lastAt: number
@@ -52,12 +52,12 @@ interface Entry {
  * They prevent a new peer from becoming ready, so that a rolling upgrade halts instead of splitting the cluster.
  */
 export class SeedRejections {
-  readonly #view: SeedStates
+  readonly #view: SeedStateView
   readonly #clock: Pick<Clock, 'now'>
   /** Returns the seeds, excluding this peer's own address. */
   readonly #seeds: () => readonly string[]
   /** The latest rejection for each address. Bounded by the number of seeds. */
-  readonly #rejections = new Map<string, Entry>()
+  readonly #rejections = new Map<string, RejectionEntry>()
   /** When the peer started, or when the latest rejection expires. */
   #rejectionFreeSince = 0
   #isEstablished = false
@@ -67,7 +67,7 @@ export class SeedRejections {
    */
   #wasAccepted = false
 
-  constructor(view: SeedStates, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
+  constructor(view: SeedStateView, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
     this.#view = view
     this.#clock = clock
     this.#seeds = seeds
@@ -99,7 +99,7 @@ export class SeedRejections {
 
   /** The seeds that currently reject this peer. A host name and its address are listed as one seed. */
   get active(): readonly SeedRejection[] {
-    return this.#distinct().map(({ rejection }) => rejection)
+    return this.#distinctRejections().map(({ rejection }) => rejection)
   }
 
   /**
@@ -107,7 +107,7 @@ export class SeedRejections {
    * unready by rejecting it.
    */
   get notReadyReason(): string | undefined {
-    const distinct = this.#distinct()
+    const distinct = this.#distinctRejections()
     const [first] = distinct
     if (first === undefined) return undefined
     // A lone founder has less evidence than a member of a cluster, so two seeds are enough to outvote it.
@@ -130,7 +130,7 @@ export class SeedRejections {
   }
 
   /** Removes expired rejections, and returns one entry for each process that rejects this peer. */
-  #distinct(): Entry[] {
+  #distinctRejections(): RejectionEntry[] {
     for (const [address, { lastAt }] of this.#rejections) {
       if (lastAt < this.#clock.now() - rejectionTtlMs || this.#view.isJoined(address)) this.#rejections.delete(address)
     }
@@ -147,9 +147,9 @@ export class SeedRejections {
  * A rejecting process doesn't identify itself, and may be listed by host name, IPv4 address and IPv6 address. So for
  * each port, only the most common of these three forms counts.
  */
-function withoutAliases(entries: readonly Entry[]): Entry[] {
-  const byForm = new Map<string, Entry[]>()
-  const byPort = new Map<number, Entry[]>()
+function withoutAliases(entries: readonly RejectionEntry[]): RejectionEntry[] {
+  const byForm = new Map<string, RejectionEntry[]>()
+  const byPort = new Map<number, RejectionEntry[]>()
   for (const entry of entries) {
     const { host, port } = parseAddress(entry.rejection.address)
     const form = `${ipFamily(host)} ${port}`
@@ -162,6 +162,6 @@ function withoutAliases(entries: readonly Entry[]): Entry[] {
 }
 
 /** Whether two seeds rejected the peer concurrently. Otherwise, one process may have moved to a new address. */
-function hasOverlap(oldestFirst: readonly Entry[]): boolean {
+function hasOverlap(oldestFirst: readonly RejectionEntry[]): boolean {
   return oldestFirst.some(({ lastAt }, i) => lastAt >= (oldestFirst[i + 1]?.rejection.since ?? Infinity))
 }

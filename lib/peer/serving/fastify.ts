@@ -24,7 +24,7 @@ function getFastifyState(fastify: FastifyInstance): FastifyState | undefined {
 /** Marks the options that this module passes to Fastify's `listen`. */
 const sharedPortMarker = Symbol('telepathine shared port')
 
-const apps = new WeakMap<object, FastifyApp>()
+const appsByServer = new WeakMap<object, FastifyApp>()
 
 /**
  * Wraps the Fastify instance of a server that shares a peer's port. This class calls Fastify's `listen`, because
@@ -34,13 +34,13 @@ export class FastifyApp {
   readonly #fastify: FastifyInstance
   #isReady = false
   #hasListened = false
-  #address: () => AddressInfo | undefined = () => undefined
+  #getAddress: () => AddressInfo | undefined = () => undefined
 
   /** Returns the instance that owns a server, if any. `address` returns the shared port while it is open. */
   static attach(server: Server, address: () => AddressInfo | undefined): FastifyApp | undefined {
-    const app = apps.get(server)
+    const app = appsByServer.get(server)
     if (app !== undefined) {
-      app.#address = address
+      app.#getAddress = address
       app.#allowListenAfterStop()
       if (!app.#isReady) app.#rejectUntilReady()
     } else if (server.listeners('clientError').some(({ name }) => name === 'bound defaultClientErrorHandler')) {
@@ -61,7 +61,7 @@ export class FastifyApp {
 
   /** Calls Fastify's `listen` once Fastify is ready and the port is open. */
   listen(): void {
-    const address = this.#address()
+    const address = this.#getAddress()
     if (address === undefined || !this.#isReady || this.#hasListened) return
     if (getFastifyState(this.#fastify)?.closing === true) return
     this.#hasListened = true
@@ -78,7 +78,7 @@ export class FastifyApp {
     const { server } = this.#fastify
     // Call only the listener that Fastify has just added. The others get the event from the peer, and must not get it
     // twice.
-    if (this.#address() !== undefined) server.rawListeners('listening').at(-1)?.call(server)
+    if (this.#getAddress() !== undefined) server.rawListeners('listening').at(-1)?.call(server)
     return true
   }
 
@@ -91,7 +91,7 @@ export class FastifyApp {
     const { listen } = fastify
     fastify.listen = (...options) => {
       const state = getFastifyState(fastify)
-      if (this.#hasListened && this.#address() === undefined && state?.closing === false) {
+      if (this.#hasListened && this.#getAddress() === undefined && state?.closing === false) {
         this.#hasListened = false
         state.listening = false
       }
@@ -127,5 +127,5 @@ export class FastifyApp {
 // channel.
 subscribe('fastify.initialization', (message) => {
   const { fastify } = message as { fastify: FastifyInstance }
-  apps.set(fastify.server, new FastifyApp(fastify))
+  appsByServer.set(fastify.server, new FastifyApp(fastify))
 })

@@ -34,15 +34,15 @@ export interface HTTPService {
 /** Creates a peer's HTTP server. `isLocal` is true if only this machine can reach the peer. */
 type HTTPServiceFactory = (port: PeerPort, settings: HTTPSettings & { readonly isLocal: boolean }) => HTTPService
 
-let load: (() => Promise<HTTPServiceFactory>) | undefined
+let loadHTTPFactory: (() => Promise<HTTPServiceFactory>) | undefined
 
 /** Registers the loader of the HTTP server, which is imported only once a peer has the `http` option. */
 export function registerHTTP(loader: () => Promise<HTTPServiceFactory>): void {
-  load = loader
+  loadHTTPFactory = loader
 }
 
 /** Starts the HTTP server of a peer. */
 export async function serveHTTP(...[port, settings]: Parameters<HTTPServiceFactory>): Promise<HTTPService> {
-  if (load === undefined) throw new Error('no HTTP server is registered: import lib/index.ts')
-  return (await load())(port, settings)
+  if (loadHTTPFactory === undefined) throw new Error('no HTTP server is registered: import lib/index.ts')
+  return (await loadHTTPFactory())(port, settings)
 }

@@ -3,18 +3,18 @@ import type { Socket } from 'node:net'
 import type { HTTPService } from './http.js'
 import type { ServerRequests } from './server-requests.js'
 
-type Upgrade = [request: IncomingMessage, socket: Socket, head: Buffer]
+type UpgradeEventArgs = [request: IncomingMessage, socket: Socket, head: Buffer]
 type UpgradeCallback = (request: IncomingMessage) => boolean
 
 /**
  * Mounts a peer's routes under a path on the user's server. The server doesn't emit events for these requests, because
  * frameworks respond to every request they see. For example, `ws` rejects upgrades on paths it doesn't know.
  */
-export class Mount {
+export class RouteMount {
   readonly #server: Server
   /** The server's event for a socket that carries requests: `connection`, or `secureConnection` with TLS. */
   readonly #connectionEvent: string
-  readonly #emit: (name: string, ...values: unknown[]) => boolean
+  readonly #originalEmit: (name: string, ...values: unknown[]) => boolean
   readonly #requests: ServerRequests
   #path = ''
   #service: HTTPService | undefined
@@ -25,8 +25,9 @@ export class Mount {
     this.#requests = requests
     this.#server = server
     this.#connectionEvent = isSecure ? 'secureConnection' : 'connection'
-    this.#emit = server.emit.bind(server)
-    server.emit = (name: string, ...values: unknown[]) => this.#intercept(name, values) || this.#emit(name, ...values)
+    this.#originalEmit = server.emit.bind(server)
+    server.emit = (name: string, ...values: unknown[]) =>
+      this.#interceptEvent(name, values) || this.#originalEmit(name, ...values)
     // Node.js recognises upgrades only if the server has a listener for them.
     server.on('upgrade', () => undefined)
     this.#wrapUpgradeCallback()
@@ -41,12 +42,12 @@ export class Mount {
   }
 
   /** Handles a server event if it is a request for the peer, and returns whether it did. */
-  #intercept(name: string, values: readonly unknown[]): boolean {
+  #interceptEvent(name: string, values: readonly unknown[]): boolean {
     const service = this.#service
     if (service === undefined || (name !== 'request' && name !== 'checkContinue' && name !== 'upgrade')) return false
     const [request, response] = values as [IncomingMessage, ServerResponse]
     const isOwn = this.#isPeerRoute(request.url ?? '')
-    if (name === 'upgrade') return this.#interceptUpgrade(isOwn ? service : undefined, ...(values as Upgrade))
+    if (name === 'upgrade') return this.#interceptUpgrade(isOwn ? service : undefined, ...(values as UpgradeEventArgs))
     if (!isOwn) return false
     // Node.js has already sent `100 Continue` before it emits `request`, so the service must not send it again.
     if (name === 'request') delete request.headers.expect
@@ -69,7 +70,7 @@ export class Mount {
         : server.listenerCount('upgrade') > 1 && userCallback.call(server, request)
   }
 
-  #interceptUpgrade(service: HTTPService | undefined, ...values: Upgrade): boolean {
+  #interceptUpgrade(service: HTTPService | undefined, ...values: UpgradeEventArgs): boolean {
     this.#requests.markUsed(values[0].socket)
     if (service !== undefined && isWebSocket(values[0])) service.upgrade(...values)
     else if (service !== undefined || this.#server.listenerCount('upgrade') === 1) this.#ignoreUpgrade(...values)
@@ -87,7 +88,7 @@ export class Mount {
       if (rawHeaders[i]?.toLowerCase() !== 'upgrade') lines.push(`${rawHeaders[i]}: ${rawHeaders[i + 1]}`)
     }
     socket.unshift(Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`, 'latin1'), head]))
-    this.#emit(this.#connectionEvent, socket)
+    this.#originalEmit(this.#connectionEvent, socket)
     socket.resume()
   }
 

@@ -9,7 +9,7 @@ const detectionTimeoutMs = 250
 const maxTimerDelayMs = 2 ** 31 - 1
 
 /** Before Node.js 21, a `maxConnections` of 0 means no limit. */
-const isZeroUnlimited = Number.parseInt(process.versions.node) < 21
+const isZeroMaxUnlimited = Number.parseInt(process.versions.node) < 21
 
 /**
  * Tracks the connections of a user's server on a shared port. The server doesn't see a connection until its first bytes
@@ -20,9 +20,9 @@ const isZeroUnlimited = Number.parseInt(process.versions.node) < 21
 export class ServerClients {
   readonly #server: Server
   /** The connections that count toward `maxConnections`: the server's own, and those that have stayed silent. */
-  readonly #counted = new Set<Socket>()
+  readonly #clientSockets = new Set<Socket>()
   /** The connections that may still turn out to be from peers. */
-  readonly #unidentified = new Set<Socket>()
+  readonly #unidentifiedSockets = new Set<Socket>()
   /**
    * Unidentified connections that the server has asked to close. They are destroyed as soon as they are treated as
    * clients.
@@ -49,14 +49,15 @@ export class ServerClients {
 
   /** The number of connections that are not known to be from peers. */
   get count(): number {
-    let count = this.#counted.size
-    for (const socket of this.#unidentified) if (!this.#counted.has(socket) && !this.#pendingClose.has(socket)) count++
+    let count = this.#clientSockets.size
+    for (const socket of this.#unidentifiedSockets)
+      if (!this.#clientSockets.has(socket) && !this.#pendingClose.has(socket)) count++
     return count
   }
 
   /** Whether any connection has yet to send its first bytes. */
   get hasUnidentified(): boolean {
-    return this.#unidentified.size > 0
+    return this.#unidentifiedSockets.size > 0
   }
 
   open(): void {
@@ -66,9 +67,9 @@ export class ServerClients {
 
   /** See `PortServer.arrived`. */
   add(socket: Socket, stopWaiting: () => void): void {
-    this.#unidentified.add(socket)
+    this.#unidentifiedSockets.add(socket)
     socket.on('close', () => this.remove(socket))
-    this.#after(socket, detectionTimeoutMs, () => {
+    this.#setSocketTimer(socket, detectionTimeoutMs, () => {
       // Closing the server must not disconnect peers that are slow to send their first bytes.
       if (!this.#isOpen && !this.#pendingClose.has(socket)) return
       if (this.#tryAddClient(socket)) this.#startIdleTimeout(socket, stopWaiting)
@@ -77,22 +78,22 @@ export class ServerClients {
 
   /** Stops tracking a connection that has closed or has turned out to be from a peer. */
   remove(socket: Socket): void {
-    this.#unidentified.delete(socket)
+    this.#unidentifiedSockets.delete(socket)
     this.#stopTimer(socket)
-    if (this.#counted.delete(socket) && this.#counted.size === 0) this.#onEmpty?.()
+    if (this.#clientSockets.delete(socket) && this.#clientSockets.size === 0) this.#onEmpty?.()
   }
 
   /** Returns whether a non-peer connection should be passed to the server, and closes it if not. */
   admit(socket: Socket): boolean {
-    this.#unidentified.delete(socket)
+    this.#unidentifiedSockets.delete(socket)
     if (socket.bytesRead > 0) this.#stopTimer(socket)
     return this.#tryAddClient(socket)
   }
 
   /** Closes the connections that the server hasn't seen yet, except for new ones that turn out to be from peers. */
   closeUnidentified(): void {
-    for (const socket of this.#unidentified) {
-      if (this.#counted.has(socket)) socket.destroy()
+    for (const socket of this.#unidentifiedSockets) {
+      if (this.#clientSockets.has(socket)) socket.destroy()
       else this.#pendingClose.add(socket)
     }
   }
@@ -102,17 +103,17 @@ export class ServerClients {
     this.#isOpen = false
     this.closeUnidentified()
     // Browsers open connections in advance. Node.js treats those as busy and would wait for them.
-    for (const socket of this.#counted) if (socket.bytesRead === 0) socket.destroy()
+    for (const socket of this.#clientSockets) if (socket.bytesRead === 0) socket.destroy()
     this.#onEmpty = () => {
       this.#onEmpty = undefined
       onEmpty()
     }
-    if (this.#counted.size === 0) this.#onEmpty()
+    if (this.#clientSockets.size === 0) this.#onEmpty()
   }
 
   /** Counts a connection as a client. Closes it and returns false if the server would have rejected it. */
   #tryAddClient(socket: Socket): boolean {
-    if (this.#counted.has(socket)) return true
+    if (this.#clientSockets.has(socket)) return true
     if (!this.#isOpen || this.#pendingClose.has(socket) || this.#isBlocked(socket)) {
       socket.destroy()
     } else if (this.#isFull()) {
@@ -120,14 +121,14 @@ export class ServerClients {
       socket.destroy()
       this.#server.emit('drop', { localAddress, localPort, localFamily, remoteAddress, remotePort, remoteFamily })
     } else {
-      this.#counted.add(socket)
+      this.#clientSockets.add(socket)
     }
-    return this.#counted.has(socket)
+    return this.#clientSockets.has(socket)
   }
 
   #isFull(): boolean {
     const max = (this.#server.maxConnections as number | null | undefined) ?? Infinity
-    return this.#counted.size >= max && !(isZeroUnlimited && !max)
+    return this.#clientSockets.size >= max && !(isZeroMaxUnlimited && !max)
   }
 
   #isBlocked(socket: Socket): boolean {
@@ -145,13 +146,13 @@ export class ServerClients {
       .filter(({ ms }) => ms > 0)
       .toSorted((a, b) => a.ms - b.ms)
     if (first === undefined || first.ms > maxTimerDelayMs) return
-    this.#after(socket, Math.max(0, first.ms - detectionTimeoutMs), () => {
+    this.#setSocketTimer(socket, Math.max(0, first.ms - detectionTimeoutMs), () => {
       stopWaiting()
       if (!socket.destroyed && socket.bytesRead === 0) first.expire()
     })
   }
 
-  #after(socket: Socket, ms: number, run: () => void): void {
+  #setSocketTimer(socket: Socket, ms: number, run: () => void): void {
     // After a stall, bytes that arrived in time may still be unread, so let the event loop read them first.
     const timer = setTimeout(
       () =>

@@ -30,7 +30,7 @@ export class ServerRequests {
     const connection = isSecure ? 'secureConnection' : 'connection'
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
     server.emit = (name: string, ...values: unknown[]) => {
-      if (name === 'connection' && !this.#responses.has(values[0] as Socket)) this.#addUnused(values[0] as Socket)
+      if (name === 'connection' && !this.#responses.has(values[0] as Socket)) this.#addUnusedSocket(values[0] as Socket)
       if (requestEvents.has(name)) {
         onRequest()
         this.#addResponse(values[1] as ServerResponse)
@@ -47,7 +47,7 @@ export class ServerRequests {
   }
 
   /** Whether any connection has yet to send its first request, which may already be in flight. */
-  get hasUnused(): boolean {
+  get hasUnusedSockets(): boolean {
     return this.#unusedSockets.size > 0
   }
 
@@ -66,7 +66,7 @@ export class ServerRequests {
 
   /** Records that a connection has carried a request. */
   markUsed(socket: Socket | undefined): void {
-    if (socket && this.#unusedSockets.size > 0) this.#unusedSockets.delete(tcpSocketOf(socket))
+    if (socket && this.#unusedSockets.size > 0) this.#unusedSockets.delete(getTCPSocket(socket))
   }
 
   open(): void {
@@ -105,7 +105,7 @@ export class ServerRequests {
     }
   }
 
-  #addUnused(socket: Socket): void {
+  #addUnusedSocket(socket: Socket): void {
     this.#unusedSockets.add(socket)
     socket.once('close', () => this.#unusedSockets.delete(socket))
   }
@@ -147,7 +147,7 @@ export class ServerRequests {
   }
 
   #closeIfIdle(socket: Socket): void {
-    if (!this.#isClosing || this.#unusedSockets.has(tcpSocketOf(socket))) return
+    if (!this.#isClosing || this.#unusedSockets.has(getTCPSocket(socket))) return
     if (this.#responses.get(socket)?.size === 0) socket.destroySoon()
   }
 
@@ -157,7 +157,7 @@ export class ServerRequests {
 }
 
 /** Returns the TCP socket underlying a TLS socket. Node.js has no public API for this. */
-function tcpSocketOf(socket: Socket): Socket {
+function getTCPSocket(socket: Socket): Socket {
   return (Reflect.get(socket, '_parent') as Socket | null | undefined) ?? socket
 }
 

@@ -7,7 +7,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { PortServer } from '../../net/transport.js'
 import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
-import { Mount } from './mount.js'
+import { RouteMount } from './mount.js'
 import { isPortTakenInWorker } from './cluster-workers.js'
 import { PortCloser } from '../shutdown/port-closer.js'
 import { ServerClients } from './server-clients.js'
@@ -38,8 +38,8 @@ export class UserServer implements PortServer {
   #address: AddressInfo | undefined
   /** Whether a peer is listening on behalf of this server, or is about to. */
   #isReserved = false
-  #mount: Mount | undefined
-  #closer: PortCloser | undefined
+  #mount: RouteMount | undefined
+  #portCloser: PortCloser | undefined
 
   /** Returns the single wrapper for a server, which is cached because another peer may reuse the server later. */
   static of(server: SharedServer): UserServer {
@@ -52,7 +52,7 @@ export class UserServer implements PortServer {
     this.#server = server
     this.#isSecure = server instanceof TLSServer
     this.#clients = new ServerClients(server as HTTPServer)
-    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure, () => this.#closer?.onRequest())
+    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure, () => this.#portCloser?.onRequest())
     this.#fastify = FastifyApp.attach(server as HTTPServer, () => this.#address)
     if ('updateSettings' in server) server.on('session', (session) => this.#addSession(session))
     this.#replaceMethods()
@@ -67,9 +67,9 @@ export class UserServer implements PortServer {
     checkNotListening(this.#server)
     if (this.#isReserved) throw alreadyListeningError('option server')
     this.#isReserved = true
-    this.#closer = PortCloser.of(port)
+    this.#portCloser = PortCloser.of(port)
     if (routes === undefined) return
-    this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure, this.#requests)
+    this.#mount ??= new RouteMount(this.#server as HTTPServer, this.#isSecure, this.#requests)
     this.#mount.serve(path, routes)
   }
 
@@ -92,8 +92,8 @@ export class UserServer implements PortServer {
   }
 
   accept(socket: Socket): void {
-    if (!this.#clients.admit(socket)) return this.#closer?.onRequest()
-    this.#closer?.onConnection()
+    if (!this.#clients.admit(socket)) return this.#portCloser?.onRequest()
+    this.#portCloser?.onConnection()
     applySocketSettings(this.#server, socket)
     this.#server.emit('connection', socket)
     // A TLS server reads the socket itself.
@@ -107,7 +107,7 @@ export class UserServer implements PortServer {
 
   closed(): void {
     this.#requests.endDrain()
-    this.#closer = undefined
+    this.#portCloser = undefined
     this.#address = undefined
     this.#isReserved = false
   }
@@ -137,7 +137,7 @@ export class UserServer implements PortServer {
         requests.close()
       },
       isBusy: () =>
-        port.isRunning && closer.awaitsFirstRequests && (requests.hasUnused || this.#clients.hasUnidentified),
+        port.isRunning && closer.awaitsFirstRequests && (requests.hasUnusedSockets || this.#clients.hasUnidentified),
       hasWorkOutsideHandlers: () => port.isRunning && requests.count > 0,
       abortWork: () => {
         if (!port.isRunning) return
@@ -152,7 +152,7 @@ export class UserServer implements PortServer {
           subject: 'server',
           cause,
           remedy,
-          reportLostMessages: 'requests',
+          lossKind: 'requests',
           count,
         })
         requests.abort()

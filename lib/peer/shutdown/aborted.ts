@@ -5,12 +5,12 @@ import type { PeerPort } from '../port.js'
  * Reports running work that was aborted by a shutdown. A process warning is printed only for a peer shutdown with
  * `grace`, because other shutdowns abort work on request, and its callers receive errors.
  */
-export function reportAborted(port: PeerPort, reportLostMessages: LossKind, name: string, count: number): void {
+export function reportAbortedWork(port: PeerPort, lossKind: LossKind, name: string, count: number): void {
   if (count === 0) return
-  const cause = `shutdown abandoned running ${reportLostMessages} of ${JSON.stringify(name)}`
+  const cause = `shutdown abandoned running ${lossKind} of ${JSON.stringify(name)}`
   const isHandled = !port.shutdown.isFinishing
   const remedy = shutdownRemedy(port)
-  port.reporter.report({ code: 'ERR_STOPPED', subject: name, cause, remedy, reportLostMessages, count, isHandled })
+  port.reporter.report({ code: 'ERR_STOPPED', subject: name, cause, remedy, lossKind, count, isHandled })
 }
 
 export function shutdownRemedy({ shutdown }: PeerPort): string {

@@ -79,7 +79,7 @@ export class ShutdownRegistry {
   }
 
   /** True from when `stop()` is called with `grace` until the grace period ends. */
-  get hasGrace(): boolean {
+  get isInGracePeriod(): boolean {
     return this.#phase === 'drain' || this.#phase === 'finish'
   }
 
@@ -107,7 +107,7 @@ export class ShutdownRegistry {
   // ---- Shutdowns of individual layers
 
   /** Tracks a layer's shutdown, so that a peer shutdown without `grace` waits for it. */
-  track(stop: PendingShutdown, stopped: Promise<void>): void {
+  trackLayerShutdown(stop: PendingShutdown, stopped: Promise<void>): void {
     const remove = (): void => void this.#layerShutdowns.delete(stop)
     this.#layerShutdowns.set(stop, stopped.then(remove, remove))
   }

@@ -88,9 +88,9 @@ export class LayerShutdown implements PendingShutdown {
   stop(explicitGraceMs: number | undefined, defaultGraceMs = 0): Promise<void> {
     this.#explicitGrace.shorten(explicitGraceMs ?? Infinity)
     if (this.#stopped !== undefined) return this.#stopped
-    if (explicitGraceMs === undefined && !this.#registry.hasGrace) this.#defaultGraceMs = defaultGraceMs
+    if (explicitGraceMs === undefined && !this.#registry.isInGracePeriod) this.#defaultGraceMs = defaultGraceMs
     this.#stopped = this.#stop()
-    if (this.graceMs > 0) this.#registry.track(this, this.#stopped)
+    if (this.graceMs > 0) this.#registry.trackLayerShutdown(this, this.#stopped)
     return this.#stopped
   }
 
@@ -113,7 +113,7 @@ export class LayerShutdown implements PendingShutdown {
   async #stop(): Promise<void> {
     const hooks = this.#hooks
     const isWaitOver = (): boolean =>
-      this.#explicitGrace.isOver || !(this.#registry.hasGrace || hooks.isAwaitedByLowerLayer?.() === true)
+      this.#explicitGrace.isOver || !(this.#registry.isInGracePeriod || hooks.isAwaitedByLowerLayer?.() === true)
     const cancelRejecting = this.#explicitGrace.onEnd(() => this.rejectAllRemoteWork(), -admissionCutoffMs)
     if (!isWaitOver() && hooks.hasWork()) {
       hooks.stopAcceptingRemoteWork?.()
@@ -139,7 +139,7 @@ export class LayerShutdown implements PendingShutdown {
  * Reads the `grace` option of a repeated `stop()` call. Invalid options are ignored, because applications written for
  * earlier releases may pass anything to that call.
  */
-export function graceOfRepeatedStop(options: { readonly grace?: unknown } | undefined): number | undefined {
+export function parseRepeatedStopGrace(options: { readonly grace?: unknown } | undefined): number | undefined {
   const grace = options?.grace
   return typeof grace === 'number' && grace >= 0 ? grace : undefined
 }

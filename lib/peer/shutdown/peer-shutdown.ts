@@ -22,7 +22,7 @@ export class PeerShutdown {
   /** The shortest `grace` passed before the drain ended. If undefined, the layers are only flushed. */
   #graceMs: number | undefined
   /** The grace period, which starts when the drain ends. Later `stop()` calls can shorten it. */
-  readonly #grace: TimeLimit
+  readonly #gracePeriod: TimeLimit
   #hasExplicitGrace = false
   #timeoutMs: number
   /** When a caller passed `timeoutMS`, or Infinity if none did. That caller gets an error instead of a warning. */
@@ -34,12 +34,12 @@ export class PeerShutdown {
    */
   #layerWaitMs = 0
   #drainEndedAt = Infinity
-  #sequence: StepSequence | undefined
-  #error: TelepathineError | undefined
+  #stepSequence: StepSequence | undefined
+  #timeoutError: TelepathineError | undefined
 
   constructor(clock: Clock, timeoutMs: number) {
     this.#clock = clock
-    this.#grace = new TimeLimit(clock)
+    this.#gracePeriod = new TimeLimit(clock)
     this.#timeoutMs = timeoutMs
   }
 
@@ -49,18 +49,18 @@ export class PeerShutdown {
    */
   stopLayers(layers: ShutdownRegistry, leave: () => Promise<void>): Promise<void> {
     this.#drainEndedAt = this.#clock.now()
-    this.#grace.shorten(this.#graceMs ?? Infinity)
+    this.#gracePeriod.shorten(this.#graceMs ?? Infinity)
 
     if (this.closesLayers) {
       const steps = [
-        () => layers.finishWork(() => this.#isWaitSkipped || this.#grace.isOver),
+        () => layers.finishWork(() => this.#isWaitSkipped || this.#gracePeriod.isOver),
         () => layers.abortWork(),
         () => this.#startTimeout(),
         () => layers.handOffState(this.#layerBudgetLeftMs),
         () => layers.flush(this.#layerBudgetLeftMs),
         () => layers.close(),
       ]
-      return this.#run(steps, () => Promise.all([...layers.killProcesses(), leave()]))
+      return this.#runSteps(steps, () => Promise.all([...layers.killProcesses(), leave()]))
     }
 
     if (layers.hasBusyStoppingLayer) {
@@ -72,22 +72,22 @@ export class PeerShutdown {
           return this.#abortFlushAfterGrace(layers, [...aborted, ...layers.flush(this.#layerBudgetLeftMs)])
         },
       ]
-      return this.#run(steps, leave)
+      return this.#runSteps(steps, leave)
     }
 
     const flushed = layers.flush(this.#layerBudgetMs)
     if (flushed.length === 0) return leave()
-    return this.#run([() => this.#startTimeout(), () => this.#abortFlushAfterGrace(layers, flushed)], leave)
+    return this.#runSteps([() => this.#startTimeout(), () => this.#abortFlushAfterGrace(layers, flushed)], leave)
   }
 
   /** Stops waiting for the layers, so that the peer leaves immediately. Does nothing if it isn't waiting. */
   skipLayerWait(): void {
-    this.#sequence?.fastForward()
+    this.#stepSequence?.fastForward()
   }
 
   /** The promise for the entire shutdown, or undefined if the peer isn't waiting for its layers. */
-  get pending(): Promise<void> | undefined {
-    return this.#isWaitSkipped ? undefined : this.#sequence?.ended
+  get pendingPromise(): Promise<void> | undefined {
+    return this.#isWaitSkipped ? undefined : this.#stepSequence?.ended
   }
 
   /** Whether this shutdown closes the layers permanently. */
@@ -115,7 +115,7 @@ export class PeerShutdown {
   setGrace(graceMs: number): void {
     this.#hasExplicitGrace = true
     if (this.isBeforeLayers) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
-    else this.#grace.shorten(graceMs)
+    else this.#gracePeriod.shorten(graceMs)
   }
 
   /**
@@ -141,7 +141,7 @@ export class PeerShutdown {
     const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: ${effect}`
     const remedy = 'raise the timeoutMS option of stop(), or check the network if they are considered dead'
     const code = 'ERR_TIMEOUT'
-    this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
+    this.#timeoutError = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length
     const isHandled = this.#explicitTimeoutSetAt < Infinity
     reporter.report({
@@ -149,7 +149,7 @@ export class PeerShutdown {
       subject: 'stop',
       cause,
       remedy,
-      reportLostMessages: areSaved ? undefined : 'writes',
+      lossKind: areSaved ? undefined : 'writes',
       count,
       isHandled,
     })
@@ -157,12 +157,12 @@ export class PeerShutdown {
 
   /** @throws TelepathineError `ERR_TIMEOUT` */
   throwIfUnconfirmed(): void {
-    if (this.#error !== undefined) throw this.#error
+    if (this.#timeoutError !== undefined) throw this.#timeoutError
   }
 
-  #run(steps: SequenceStep[], last: () => Promise<unknown>): Promise<void> {
-    this.#sequence = new StepSequence(this.#clock, steps, last)
-    return this.#sequence.ended
+  #runSteps(steps: SequenceStep[], last: () => Promise<unknown>): Promise<void> {
+    this.#stepSequence = new StepSequence(this.#clock, steps, last)
+    return this.#stepSequence.ended
   }
 
   /**
@@ -170,14 +170,14 @@ export class PeerShutdown {
    * can still pass a `grace` to limit that wait.
    */
   #abortFlushAfterGrace(layers: ShutdownRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
-    this.#sequence?.onDoneWaiting(this.#grace.onEnd(() => layers.abortFlush()))
+    this.#stepSequence?.onDoneWaiting(this.#gracePeriod.onEnd(() => layers.abortFlush()))
     return flushed
   }
 
   #startTimeout(): void {
     this.#timeoutStartedAt = this.#clock.now()
     this.#layerWaitMs = Math.max(0, this.#timeoutStartedAt - this.#overallTimeoutStartedAt)
-    this.#sequence?.onDoneWaiting(setLongTimeout(this.#clock, this.#layerBudgetLeftMs, () => this.skipLayerWait()))
+    this.#stepSequence?.onDoneWaiting(setLongTimeout(this.#clock, this.#layerBudgetLeftMs, () => this.skipLayerWait()))
   }
 
   /**
@@ -193,11 +193,11 @@ export class PeerShutdown {
    * abort work that could finish within the timeout.
    */
   get #layerShutdownsLeftMs(): number {
-    return Math.min(this.#grace.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
+    return Math.min(this.#gracePeriod.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
   }
 
   get #isWaitSkipped(): boolean {
-    return this.#sequence?.isDoneWaiting === true
+    return this.#stepSequence?.isDoneWaiting === true
   }
 
   /** The part of the timeout that the layers may use. */

@@ -15,7 +15,7 @@ const firstRequestTimeoutMs = 1_000
  * Peers and health checks use the port too, so it stays open until a request arrives or all work has finished.
  */
 export class PortCloser implements ShutdownHooks, PeerObserver {
-  readonly #port: PeerPort
+  readonly #peerPort: PeerPort
   readonly #clock: Clock
   #hasClients = false
   /** When the port was closed. It is undefined while the port is open, and Infinity while it is closing. */
@@ -26,7 +26,7 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
   }
 
   private constructor(port: PeerPort) {
-    this.#port = port
+    this.#peerPort = port
     this.#clock = port.clock
     port.shutdown.add(this)
     port.observe(this)
@@ -45,7 +45,7 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
   /** Called for each request that shutdown would wait for. Closes the port if the grace period has started. */
   onRequest(): void {
     this.onConnection()
-    if (this.#port.shutdown.isFinishing) this.#close()
+    if (this.#peerPort.shutdown.isFinishing) this.#close()
   }
 
   started(): void {
@@ -66,9 +66,9 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
   }
 
   #close(): void {
-    if (!this.#hasClients || this.#closedAt !== undefined || !this.#port.isRunning) return
+    if (!this.#hasClients || this.#closedAt !== undefined || !this.#peerPort.isRunning) return
     this.#closedAt = Infinity
-    void this.#port.stopListening().then(() => {
+    void this.#peerPort.stopListening().then(() => {
       if (this.#closedAt === Infinity) this.#closedAt = this.#clock.now()
     })
   }

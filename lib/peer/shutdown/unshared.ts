@@ -1,18 +1,18 @@
 /** Warnings for a peer that has stopped while holding the only copy of its last writes. */
 import type { Reporter } from '../../common/warnings.js'
 
-const loss = { code: 'ERR_STOPPED', subject: 'stop', reportLostMessages: 'writes' } as const
+const lostWritesReport = { code: 'ERR_STOPPED', subject: 'stop', lossKind: 'writes' } as const
 
 /**
  * Warns that a peer ran and stopped without replicating its last writes, even though its seeds include another peer.
  */
-export function reportUnshared(name: string, reporter: Reporter): void {
+export function reportUnreplicatedWrites(name: string, reporter: Reporter): void {
   const cause = `${name} has stopped, and its last writes reached no peer`
-  reporter.report({ ...loss, cause, remedy: 'check that a seed is running and accepts this peer' })
+  reporter.report({ ...lostWritesReport, cause, remedy: 'check that a seed is running and accepts this peer' })
 }
 
 /** Warns that a peer was stopped before it could dial a seed. */
 export function reportCancelledStart(name: string, reporter: Reporter): void {
   const cause = `${name} has stopped, but was still starting, so its events and writes reached no peer`
-  reporter.report({ ...loss, cause, remedy: 'await peer.ready() before stop()' })
+  reporter.report({ ...lostWritesReport, cause, remedy: 'await peer.ready() before stop()' })
 }

@@ -69,7 +69,7 @@ export class BrokerClient {
       const model = await unlessAborted(connect(abort.signal), abort.signal)
       clearTimeout(timer)
       timer = abortIn(attemptTimeoutFactor * retryTimeoutMs)
-      this.#connection = await unlessAborted(this.#prepare(model, abort), abort.signal)
+      this.#connection = await unlessAborted(this.#setUpConnection(model, abort), abort.signal)
     } catch (error) {
       abort.abort()
       throw error
@@ -121,20 +121,20 @@ export class BrokerClient {
     await this.#connection?.close()
   }
 
-  async #prepare(model: ChannelModel, abort: AbortController): Promise<BrokerConnection> {
+  async #setUpConnection(model: ChannelModel, abort: AbortController): Promise<BrokerConnection> {
     model.on('error', (error: Error) => log('%s', error.message))
     const connection = await BrokerConnection.create(model, this.#deps.creationLockQueue, abort)
     model.on('close', () => {
       connection.markLost()
       if (this.#connection === connection && !this.isClosed) void this.#reconnect()
     })
-    await this.#declare(connection)
+    await this.#declareInitialQueues(connection)
     if (connection.isLost) throw new Error('the connection was lost')
     return connection
   }
 
   /** Retries the initial declarations, because a broker that has just started may not have all its queues yet. */
-  async #declare(connection: BrokerConnection): Promise<void> {
+  async #declareInitialQueues(connection: BrokerConnection): Promise<void> {
     const deadline = Date.now() + this.#deps.retryTimeoutMs
     await retry(() => this.#deps.prepare(connection), {
       timers: refSystemTimers,

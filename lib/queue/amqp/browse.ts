@@ -54,7 +54,7 @@ export async function browse(
       await opened.consume(queue, (message) => {
         if (message === null) return reading.fail(new Error('the queue was deleted'))
         if (reading.isEnded || republisher.has(message)) return
-        reading.progress()
+        reading.resetIdleTimer()
         const { messageId, timestamp } = message.properties
         if (messageId === first || messageId === last) {
           opened.ack(message)
@@ -79,8 +79,8 @@ export async function browse(
         republisher.add(channel, message)
       }
     }
-    const republished = await republisher.settled()
-    if (taken + republished > 0) await flush(channel, queue)
+    const republished = await republisher.waitForAll()
+    if (taken + republished > 0) await flushAcks(channel, queue)
     return messages
   } catch (error) {
     if (isNotFoundError(error)) return []
@@ -97,7 +97,7 @@ export async function browse(
  * rest when their channel closes. Once it confirms a later message, they have all been forwarded, so this publishes a
  * message that expires immediately.
  */
-function flush(channel: ConfirmChannel, queue: string): Promise<void> {
+function flushAcks(channel: ConfirmChannel, queue: string): Promise<void> {
   return publishOnChannel(channel, queue, Buffer.alloc(0), { ...markerOptions(markerPrefix), expiration: '0' })
 }
 
@@ -115,10 +115,10 @@ function nowSeconds(): number {
  * with.
  */
 class Republisher {
-  readonly #pending: Promise<boolean>[] = []
+  readonly #republishResults: Promise<boolean>[] = []
   readonly #queue: string
   readonly #readerId: string
-  #bytes = 0
+  #inFlightBytes = 0
 
   constructor(queue: string, reader: string) {
     this.#queue = queue
@@ -137,8 +137,8 @@ class Republisher {
       fields,
       properties: { messageId, timestamp, headers = {} },
     } = message
-    if (getRequeueCount(message) === 0 || this.#bytes + content.length > maxRepublishBytes) return
-    this.#bytes += content.length
+    if (getRequeueCount(message) === 0 || this.#inFlightBytes + content.length > maxRepublishBytes) return
+    this.#inFlightBytes += content.length
     // Drop the broker's `x-` headers, because they contain the requeue count.
     const own = Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('x-')))
     const options = { messageId, timestamp, headers: { ...own, reader: this.#readerId } } as Options.Publish
@@ -152,15 +152,15 @@ class Republisher {
         log('%s: %s', this.#queue, errorMessage(error))
         return false
       } finally {
-        this.#bytes -= content.length
+        this.#inFlightBytes -= content.length
       }
     }
-    this.#pending.push(republish())
+    this.#republishResults.push(republish())
   }
 
   /** Resolves to the number of messages that were republished. */
-  async settled(): Promise<number> {
-    return (await Promise.all(this.#pending)).filter(Boolean).length
+  async waitForAll(): Promise<number> {
+    return (await Promise.all(this.#republishResults)).filter(Boolean).length
   }
 }
 
@@ -188,7 +188,7 @@ export class ReadProgress {
     this.#timer = setTimeout(() => reject(new Error(timeoutMessage)), idleTimeoutMs)
   }
 
-  progress(): void {
+  resetIdleTimer(): void {
     if (!this.isEnded) this.#timer.refresh()
   }
 

@@ -10,9 +10,9 @@ export interface ArgumentMismatch {
   readonly value?: string | number | undefined
 }
 
-const notFound = 404
+const notFoundCode = 404
 /** PRECONDITION_FAILED: the queue already exists with different arguments. */
-const preconditionFailed = 406
+const preconditionFailedCode = 406
 /**
  * Matches the error for a mismatched argument. The value may be missing, because the broker truncates long messages.
  */
@@ -29,7 +29,7 @@ export function isChannelError(error: unknown): error is ChannelError {
  * or starting.
  */
 export function isNotFoundError(error: unknown): boolean {
-  return isChannelError(error) && error.code === notFound && /no (queue|exchange) /.test(error.message)
+  return isChannelError(error) && error.code === notFoundCode && /no (queue|exchange) /.test(error.message)
 }
 
 /**
@@ -37,7 +37,7 @@ export function isNotFoundError(error: unknown): boolean {
  * reason.
  */
 export function parseArgumentMismatch({ code, message }: ChannelError): ArgumentMismatch | undefined {
-  if (code !== preconditionFailed) return undefined
+  if (code !== preconditionFailedCode) return undefined
   if (invalidArgPattern.test(message)) return { name: 'x-queue-type', value: 'classic' }
   const [, name, none, value] = inequivalentArgPattern.exec(message) ?? []
   if (name === undefined) return undefined

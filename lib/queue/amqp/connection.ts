@@ -30,17 +30,17 @@ export class BrokerConnection {
   readonly queues: QueueDeclarations
   /** When the connection was opened, as Unix time in ms. */
   readonly openedAt = Date.now()
-  readonly #model: ChannelModel
-  readonly #publisher: ConfirmChannel
+  readonly #amqpConnection: ChannelModel
+  readonly #publishChannel: ConfirmChannel
   readonly #socketAbort: AbortController
   /** The channel on which {@link BrokerConnection.isDeliverable} publishes its probe messages. */
   #probeChannel: Promise<ConfirmChannel> | undefined
   /** The correlation IDs of probe messages that the broker returned as unroutable. */
   readonly #returnedProbes = new Set<string>()
   /** Callbacks that reject the publishes still awaiting confirmation, by correlation ID. */
-  readonly #unconfirmed = new Map<string, (error: Error) => void>()
+  readonly #unconfirmedPublishes = new Map<string, (error: Error) => void>()
   /** Callbacks that reject the in-flight operations. */
-  readonly #operations = new Set<(error: Error) => void>()
+  readonly #inFlightOperations = new Set<(error: Error) => void>()
   #lastCorrelationId = 0
   /**
    * The reason that the broker gave for blocking publishers, such as low memory or disk space. Undefined if it isn't
@@ -88,9 +88,9 @@ export class BrokerConnection {
     creationLockQueue: string,
     socketAbort: AbortController,
   ) {
-    this.#model = model
+    this.#amqpConnection = model
     this.#socketAbort = socketAbort
-    this.#publisher = publisher
+    this.#publishChannel = publisher
     this.queues = new QueueDeclarations(this, declarer, creationLockQueue)
   }
 
@@ -103,7 +103,7 @@ export class BrokerConnection {
     if (this.isLost) throw new Error(connectionLostMessage)
     if (this.#blockedReason !== undefined) throw new Error(this.#unresponsiveReason())
     const { promise, resolve, reject } = deferred<T>()
-    this.#operations.add(reject)
+    this.#inFlightOperations.add(reject)
     let waitedMs = 0
     const stopChecks = every(refSystemTimers, blockedCheckMs, () => {
       waitedMs += blockedCheckMs
@@ -115,7 +115,7 @@ export class BrokerConnection {
       return await promise
     } finally {
       stopChecks()
-      this.#operations.delete(reject)
+      this.#inFlightOperations.delete(reject)
     }
   }
 
@@ -127,12 +127,12 @@ export class BrokerConnection {
 
   /** Opens a channel, and closes it again if `prepare` fails. */
   openChannel(prepare?: (channel: Channel) => Promise<void>): Promise<Channel> {
-    return openAndPrepare(() => this.#model.createChannel(), prepare)
+    return openAndPrepare(() => this.#amqpConnection.createChannel(), prepare)
   }
 
   /** Like {@link BrokerConnection.openChannel}, but opens a channel with publisher confirms. */
   openConfirmChannel(prepare: (channel: ConfirmChannel) => Promise<void>): Promise<ConfirmChannel> {
-    return openAndPrepare(() => this.#model.createConfirmChannel(), prepare)
+    return openAndPrepare(() => this.#amqpConnection.createConfirmChannel(), prepare)
   }
 
   /**
@@ -171,11 +171,11 @@ export class BrokerConnection {
     return new Promise((resolve, reject) => {
       // The broker confirms unroutable messages too, but `mandatory` makes it return them first.
       const correlationId = String(++this.#lastCorrelationId)
-      this.#unconfirmed.set(correlationId, reject)
+      this.#unconfirmedPublishes.set(correlationId, reject)
       const content = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
       const allOptions = { ...options, correlationId, persistent: true, mandatory: true }
-      this.#publisher.publish(exchange, key, content, allOptions, (error: unknown) => {
-        this.#unconfirmed.delete(correlationId)
+      this.#publishChannel.publish(exchange, key, content, allOptions, (error: unknown) => {
+        this.#unconfirmedPublishes.delete(correlationId)
         if (error === null || error === undefined) resolve()
         else reject(new Error(notConfirmedMessage, { cause: error }))
       })
@@ -185,7 +185,7 @@ export class BrokerConnection {
   /** Handles an unroutable message. Because its queue is gone, other declared queues may be gone as well. */
   #onReturned(correlationId: string): void {
     this.queues.invalidateAll()
-    this.#unconfirmed.get(correlationId)?.(new Error('the queue does not exist'))
+    this.#unconfirmedPublishes.get(correlationId)?.(new Error('the queue does not exist'))
   }
 
   /**
@@ -195,14 +195,14 @@ export class BrokerConnection {
   markLost(): void {
     this.isLost = true
     const error = new Error(connectionLostMessage)
-    for (const reject of this.#unconfirmed.values()) reject(error)
-    for (const reject of this.#operations) reject(error)
-    this.#unconfirmed.clear()
-    this.#operations.clear()
+    for (const reject of this.#unconfirmedPublishes.values()) reject(error)
+    for (const reject of this.#inFlightOperations) reject(error)
+    this.#unconfirmedPublishes.clear()
+    this.#inFlightOperations.clear()
   }
 
   async close(): Promise<void> {
-    await settledWithin(refSystemTimers, closeTimeoutMs, [this.#model.close()])
+    await settledWithin(refSystemTimers, closeTimeoutMs, [this.#amqpConnection.close()])
     this.#socketAbort.abort()
   }
 }

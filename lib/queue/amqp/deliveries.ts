@@ -8,7 +8,7 @@ import { firstAttempt, nextAttempt } from '../attempts.js'
 import type { Counting, Delivery, EngineConsumer } from '../engine.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
-import { decodeHeader, type JobHeader, getRequeueCount, revisionOf } from './header.js'
+import { decodeHeader, type JobHeader, getRequeueCount, getRevisionId } from './header.js'
 import { type JobQueues, minDelayStepMs } from './job-queues.js'
 import type { JobKeys } from './keys.js'
 import type { OutcomeStream } from './outcome-stream.js'
@@ -67,7 +67,7 @@ interface DeliveriesDeps {
  */
 export class BrokerDeliveries {
   readonly #deps: DeliveriesDeps
-  readonly #held = new Map<number, BrokerDelivery>()
+  readonly #heldJobs = new Map<number, BrokerDelivery>()
   readonly #closedChannels = new WeakSet<Channel>()
   #keyRenewalTimer: NodeJS.Timeout | undefined
   #lastId = 0
@@ -80,7 +80,7 @@ export class BrokerDeliveries {
   async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const consumer: BrokerConsumer = { service, concurrency, deliver, channel: undefined, tag: '', isStopped: false }
     try {
-      await this.#deps.broker.withRetry((connection) => this.#start(connection, consumer))
+      await this.#deps.broker.withRetry((connection) => this.#startConsumer(connection, consumer))
     } catch (error) {
       // The broker may still start the consumer, so mark it as stopped.
       consumer.isStopped = true
@@ -101,7 +101,7 @@ export class BrokerDeliveries {
    * Calls `store` to save a job's outcome, and then acknowledges the job. Does nothing if the job is no longer held.
    */
   async settle({ id }: Delivery, store: (delivery: BrokerDelivery) => Promise<void>): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     // Renew the key so that it lasts as long as the outcome.
     await this.#renewKey(delivery)
@@ -115,24 +115,25 @@ export class BrokerDeliveries {
   /** Republishes a job, and then acknowledges the old message. */
   async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
     const { jobs, outcomes } = this.#deps
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { header, isPossibleRedelivery } = delivery
     // Another process may hold and requeue the same job, but only one of the two may republish it.
     if (isPossibleRedelivery && !delivery.isLatest) {
-      return this.#release(delivery, () => delivery.channel.nack(delivery.message))
+      return this.#releaseDelivery(delivery, () => delivery.channel.nack(delivery.message))
     }
     const attempt = nextAttempt(delivery.attempt, counting)
     const next = { ...header, attempt, serial: header.serial + 1, dueAt: Date.now() + delayMs }
     await jobs.publish(delivery, next, isPossibleRedelivery)
-    await outcomes.markSuperseded(revisionOf(delivery.token, header))
+    await outcomes.markSuperseded(getRevisionId(delivery.token, header))
     await this.#acknowledge(delivery)
   }
 
   /** Implements `Engine.isCurrent`. */
   async isCurrent({ id }: Delivery): Promise<boolean> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined || !(await this.#isLatest(delivery)) || !(await this.#ownsKey(delivery))) return false
+    const delivery = this.#heldJobs.get(id)
+    if (delivery === undefined || !(await this.#claimRevision(delivery)) || !(await this.#claimKey(delivery)))
+      return false
     if (!delivery.wasRequeued) return true
     // The broker requeues jobs whenever a connection closes, even if their worker is still running. All requeues of one
     // message are treated as a single attempt, so the job is republished to give it a fresh requeue count.
@@ -146,9 +147,9 @@ export class BrokerDeliveries {
 
   // ---- consumers
 
-  async #start(connection: BrokerConnection, consumer: BrokerConsumer): Promise<void> {
+  async #startConsumer(connection: BrokerConnection, consumer: BrokerConsumer): Promise<void> {
     const { channel: before } = consumer
-    const queue = await this.#deps.jobs.ensure(connection, consumer.service)
+    const queue = await this.#deps.jobs.ensureQueue(connection, consumer.service)
     let isStarted = false
     let tag = ''
     const channel = await connection.openChannel(async (opened) => {
@@ -179,7 +180,7 @@ export class BrokerDeliveries {
 
   /** Closes the channel of a stopped consumer once all of its jobs are settled. */
   async #closeIfIdle(consumer: BrokerConsumer): Promise<void> {
-    if (!consumer.isStopped || [...this.#held.values()].some((held) => held.consumer === consumer)) return
+    if (!consumer.isStopped || [...this.#heldJobs.values()].some((held) => held.consumer === consumer)) return
     const { channel } = consumer
     consumer.channel = undefined
     if (channel !== undefined) await settledWithin(refSystemTimers, stopTimeoutMs, [channel.close()])
@@ -190,7 +191,7 @@ export class BrokerDeliveries {
     const { broker } = this.#deps
     if (broker.isClosed || consumer.isStopped || consumer.channel !== channel) return
     broker
-      .withRetry((connection) => this.#start(connection, consumer))
+      .withRetry((connection) => this.#startConsumer(connection, consumer))
       .catch((error: unknown) => {
         log('%s: %O', consumer.service, error)
         setTimeout(() => this.#onChannelClosed(consumer, channel), retryDelayMs)
@@ -224,7 +225,7 @@ export class BrokerDeliveries {
       ownsKey: false,
       isLatest: false,
     }
-    this.#held.set(delivery.id, delivery)
+    this.#heldJobs.set(delivery.id, delivery)
     await retry(() => (this.#isHeld(delivery) ? this.#deliverIfReady(delivery) : Promise.resolve()), {
       timers: refSystemTimers,
       delayMs: retryDelayMs,
@@ -238,27 +239,28 @@ export class BrokerDeliveries {
     const { header, consumer } = held
     const remainingMs = header.dueAt - Date.now()
     if (remainingMs >= minDelayStepMs) {
-      if (!held.isPossibleRedelivery || (await this.#isLatest(held))) await this.requeue(held, remainingMs, 'uncounted')
+      if (!held.isPossibleRedelivery || (await this.#claimRevision(held)))
+        await this.requeue(held, remainingMs, 'uncounted')
       return
     }
     if (remainingMs > 0) await sleep(refSystemTimers, remainingMs)
-    if (header.isKeyed && !((await this.#ownsKey(held)) && this.#isHeld(held))) return
+    if (header.isKeyed && !((await this.#claimKey(held)) && this.#isHeld(held))) return
     const { id, token, service, bytes, attempt, isPossibleRedelivery } = held
     consumer.deliver({ id, token, service, bytes, attempt, isPossibleRedelivery })
   }
 
   /** Whether this process still holds a job. If its channel has closed, the broker redelivers it instead. */
   #isHeld(delivery: BrokerDelivery): boolean {
-    if (this.#deps.broker.isClosed || this.#closedChannels.has(delivery.channel)) this.#held.delete(delivery.id)
-    return this.#held.has(delivery.id)
+    if (this.#deps.broker.isClosed || this.#closedChannels.has(delivery.channel)) this.#heldJobs.delete(delivery.id)
+    return this.#heldJobs.has(delivery.id)
   }
 
   /**
    * Checks whether a possible redelivery is the valid copy of the job's latest revision, and removes it from the queue
    * if not.
    */
-  async #isLatest(delivery: BrokerDelivery): Promise<boolean> {
-    const isLatest = await this.#deps.outcomes.claim(revisionOf(delivery.token, delivery.header), delivery.publishId)
+  async #claimRevision(delivery: BrokerDelivery): Promise<boolean> {
+    const isLatest = await this.#deps.outcomes.claim(getRevisionId(delivery.token, delivery.header), delivery.publishId)
     if (!this.#isHeld(delivery)) return false
     delivery.isLatest = isLatest
     if (!isLatest) await this.#acknowledge(delivery)
@@ -272,7 +274,7 @@ export class BrokerDeliveries {
    * moves to the back of the queue. The exception is a possible redelivery, which {@link BrokerDeliveries.isCurrent}
    * checks again later.
    */
-  async #ownsKey(delivery: BrokerDelivery): Promise<boolean> {
+  async #claimKey(delivery: BrokerDelivery): Promise<boolean> {
     const {
       token,
       header: { isKeyed, jobId },
@@ -296,7 +298,7 @@ export class BrokerDeliveries {
 
   /** Renews the keys of all held jobs, so that they don't expire however long a job runs. */
   async #renewKeys(): Promise<void> {
-    for (const delivery of this.#held.values()) {
+    for (const delivery of this.#heldJobs.values()) {
       if (delivery.ownsKey) {
         await this.#renewKey(delivery).catch((error: unknown) => log('%s: %O', delivery.token, error))
       }
@@ -312,11 +314,11 @@ export class BrokerDeliveries {
 
   async #acknowledge(delivery: BrokerDelivery): Promise<void> {
     // If the channel is closed, the job is redelivered, and the next consumer finds its stored outcome.
-    await this.#release(delivery, () => delivery.channel.ack(delivery.message))
+    await this.#releaseDelivery(delivery, () => delivery.channel.ack(delivery.message))
   }
 
-  async #release(delivery: BrokerDelivery, respond: () => void): Promise<void> {
-    if (!this.#held.delete(delivery.id)) return
+  async #releaseDelivery(delivery: BrokerDelivery, respond: () => void): Promise<void> {
+    if (!this.#heldJobs.delete(delivery.id)) return
     try {
       respond()
     } catch (error) {

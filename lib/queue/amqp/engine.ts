@@ -30,7 +30,7 @@ import { describeConnectionError } from '../unreachable.js'
 import { browse, type BrowseOptions } from './browse.js'
 import { BrokerClient, type Connect, transferTimeoutFactor } from './broker.js'
 import { BrokerDeliveries } from './deliveries.js'
-import { decodeHeader, randomId, revisionOf } from './header.js'
+import { decodeHeader, randomId, getRevisionId } from './header.js'
 import { JobQueues } from './job-queues.js'
 import { JobKeys } from './keys.js'
 import { OutcomeStream } from './outcome-stream.js'
@@ -101,8 +101,8 @@ export class AMQPEngine implements Engine {
   readonly #keepMs: number
   readonly #broker: BrokerClient
   readonly #outcomes: OutcomeStream
-  readonly #keys: JobKeys
-  readonly #jobs: JobQueues
+  readonly #jobKeys: JobKeys
+  readonly #jobQueues: JobQueues
   readonly #deliveries: BrokerDeliveries
 
   constructor(connect: Connect, { name, keepMs }: EngineSettings, retryTimeoutMs = defaultRetryTimeoutMs) {
@@ -125,8 +125,8 @@ export class AMQPEngine implements Engine {
     const jobs = new JobQueues(broker, (suffix) => this.#queueName(suffix))
     this.#broker = broker
     this.#outcomes = outcomes
-    this.#keys = keys
-    this.#jobs = jobs
+    this.#jobKeys = keys
+    this.#jobQueues = jobs
     this.#deliveries = new BrokerDeliveries({ broker, jobs, keys, outcomes, keepMs })
     this.connected = broker.connect().then(() => outcomes.checkRetention())
   }
@@ -136,9 +136,9 @@ export class AMQPEngine implements Engine {
   }
 
   async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<AddResult> {
-    if (isKeyed && (await this.#keys.isKnown(token))) return 'dropped'
+    if (isKeyed && (await this.#jobKeys.isKnown(token))) return 'dropped'
     const header = { attempt: firstAttempt, jobId: randomId(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
-    await this.#jobs.publish({ service, token, bytes }, header)
+    await this.#jobQueues.publish({ service, token, bytes }, header)
     return 'stored'
   }
 
@@ -205,7 +205,7 @@ export class AMQPEngine implements Engine {
       const token = String(messageId)
       if (letter === undefined) continue
       const { outcome, job: bytes } = letter
-      letters.set(revisionOf(token, decodeHeader(headers)), { token, service, outcome, bytes })
+      letters.set(getRevisionId(token, decodeHeader(headers)), { token, service, outcome, bytes })
     }
     return [...letters.values()]
   }
@@ -216,14 +216,14 @@ export class AMQPEngine implements Engine {
       if (letter === undefined) return false
       const header = decodeHeader(headers)
       // If the key has expired, another job may own it by now.
-      const isValid = !header.isKeyed || (await this.#keys.claim(token, header.jobId))
+      const isValid = !header.isKeyed || (await this.#jobKeys.claim(token, header.jobId))
       if (isValid === undefined) {
         throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)
       }
       if (!isValid) return false
       await this.#outcomes.store(token, new Uint8Array(0))
       const job = { service: String(headers?.['service']), token, bytes: letter.job }
-      await this.#jobs.publish(job, { ...header, attempt: firstAttempt, dueAt: 0 })
+      await this.#jobQueues.publish(job, { ...header, attempt: firstAttempt, dueAt: 0 })
       return true
     })
     return removed > 0
@@ -244,7 +244,7 @@ export class AMQPEngine implements Engine {
   async depths(): Promise<Depth[]> {
     return this.#broker.withRetry((connection) =>
       Promise.all(
-        this.#jobs.knownQueues(connection).map(async ({ service, queue }) => {
+        this.#jobQueues.knownQueues(connection).map(async ({ service, queue }) => {
           const waiting = await connection.queues.count(queue)
           return { service, waiting, delayed: undefined, running: undefined, dead: undefined }
         }),
@@ -254,7 +254,7 @@ export class AMQPEngine implements Engine {
 
   consumerCount(service: string): Promise<number> {
     return this.#broker.withRetry(async (connection) =>
-      connection.queues.consumerCount(await this.#jobs.ensure(connection, service)),
+      connection.queues.consumerCount(await this.#jobQueues.ensureQueue(connection, service)),
     )
   }
 
@@ -312,7 +312,7 @@ export class AMQPEngine implements Engine {
     await this.#browse('dead', {
       filter: ({ properties }) => wanted.has(properties.messageId),
       shouldRemove: async (message) => {
-        const revision = revisionOf(String(message.properties.messageId), decodeHeader(message.properties.headers))
+        const revision = getRevisionId(String(message.properties.messageId), decodeHeader(message.properties.headers))
         if (!removed.has(revision) && (await handle(message))) removed.add(revision)
         return removed.has(revision)
       },

@@ -31,7 +31,7 @@ export function encodeHeader({ attempt, jobId, serial, isKeyed, dueAt }: JobHead
  * Returns an ID for a revision of a job. Each requeue creates a new revision. Several messages can have the same
  * revision if one was republished because its confirmation was lost.
  */
-export function revisionOf(token: string, { jobId, serial }: JobHeader): string {
+export function getRevisionId(token: string, { jobId, serial }: JobHeader): string {
   return `${token} ${jobId} ${serial}`
 }
 

@@ -21,7 +21,7 @@ export class JobQueues {
   }
 
   /** Creates the queue for a job name if it is missing, and resolves to the queue's name. */
-  async ensure(connection: BrokerConnection, service: string): Promise<string> {
+  async ensureQueue(connection: BrokerConnection, service: string): Promise<string> {
     const queue = this.#queueName(`work.${service}`)
     await connection.queues.ensure(queue, quorumOptions)
     return queue
@@ -52,7 +52,7 @@ export class JobQueues {
       // have been stored.
       const sent = isPossibleRedelivery || tries > 0 ? 0 : Date.now()
       const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: randomId() } }
-      const queue = await this.ensure(connection, service)
+      const queue = await this.ensureQueue(connection, service)
       const remainingMs = dueAt - Date.now()
       if (remainingMs < minDelayStepMs) return connection.publish('', queue, bytes, options)
       const stepMs = Math.min(2 ** Math.floor(Math.log2(remainingMs)), maxDelayStepMs)

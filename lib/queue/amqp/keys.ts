@@ -50,9 +50,9 @@ export class JobKeys {
       if (isDeliverable !== undefined) return isDeliverable
       // A queue that was destroyed by a crash never expires, so recreate it for the same job.
       if (!(await queues.isDeclared(queue))) return false
-      const jobId = await this.#register(connection, queue, randomId())
+      const jobId = await this.#declareKeyQueue(connection, queue, randomId())
       await queues.delete(queue)
-      if (jobId !== undefined) await this.#register(connection, queue, jobId)
+      if (jobId !== undefined) await this.#declareKeyQueue(connection, queue, jobId)
       return jobId !== undefined
     })
   }
@@ -66,7 +66,7 @@ export class JobKeys {
       const ownerId = await raceTimeout(
         refSystemTimers,
         declareTimeoutMs,
-        this.#register(connection, this.#queueName(token), jobId),
+        this.#declareKeyQueue(connection, this.#queueName(token), jobId),
       )
       return ownerId === undefined ? undefined : ownerId === jobId
     })
@@ -77,7 +77,7 @@ export class JobKeys {
    * existing queue has other arguments that differ, such as its type or TTL, the declaration is retried with those
    * values.
    */
-  async #register(connection: BrokerConnection, queue: string, jobId: string): Promise<string | undefined> {
+  async #declareKeyQueue(connection: BrokerConnection, queue: string, jobId: string): Promise<string | undefined> {
     const args: Record<string, string | number | undefined> = {
       'x-expires': this.#keepMs,
       'x-dead-letter-exchange': '',

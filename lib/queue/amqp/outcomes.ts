@@ -22,10 +22,10 @@ export class OutcomeCache {
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /** Callbacks to run when a marker arrives, by marker ID. */
   readonly #markerCallbacks = new Map<string, () => void>()
-  #bytes = 0
+  #totalBytes = 0
   /** Whether the stream is being replayed. During a replay, the cache may contain outcomes that were later revoked. */
   #isReplaying = false
-  #catchingUp: Promise<void> | undefined
+  #pendingCatchUp: Promise<void> | undefined
   /** The number of markers written so far. */
   #markerCount = 0
 
@@ -59,17 +59,17 @@ export class OutcomeCache {
     this.#evict(id)
     if (bytes.length === 0) return
     this.#entries.set(id, { bytes, at: Date.now() })
-    this.#bytes += bytes.length
+    this.#totalBytes += bytes.length
     for (const [oldest, { at }] of this.#entries) {
       const isOverLimit =
-        this.#entries.size > maxOutcomes || this.#bytes > maxOutcomeBytes || at < Date.now() - this.#keepMs
+        this.#entries.size > maxOutcomes || this.#totalBytes > maxOutcomeBytes || at < Date.now() - this.#keepMs
       if (!isOverLimit) break
       this.#evict(oldest)
     }
-    if (!this.#isReplaying) this.#notify(id)
+    if (!this.#isReplaying) this.#notifyWatchers(id)
   }
 
-  #notify(token: string): void {
+  #notifyWatchers(token: string): void {
     const known = this.#entries.get(token)
     if (known !== undefined) for (const listener of this.#watches.get(token) ?? []) listener(known.bytes)
   }
@@ -80,15 +80,15 @@ export class OutcomeCache {
    * than the current marker.
    */
   async catchUp(writeMarker: (marker: string) => Promise<void>): Promise<void> {
-    const current = this.#catchingUp
+    const current = this.#pendingCatchUp
     if (current !== undefined) {
       const count = this.#markerCount
       await current.catch(() => undefined)
       // Another caller has already written the next marker.
-      if (this.#markerCount > count) return this.#catchingUp
+      if (this.#markerCount > count) return this.#pendingCatchUp
     }
-    this.#catchingUp ??= this.#roundTripMarker(writeMarker).finally(() => (this.#catchingUp = undefined))
-    return this.#catchingUp
+    this.#pendingCatchUp ??= this.#roundTripMarker(writeMarker).finally(() => (this.#pendingCatchUp = undefined))
+    return this.#pendingCatchUp
   }
 
   async #roundTripMarker(writeMarker: (marker: string) => Promise<void>): Promise<void> {
@@ -102,7 +102,7 @@ export class OutcomeCache {
       if (!hasArrived) throw new Error(`no outcomes arrived within ${markerTimeoutMs} ms`)
       if (!this.#isReplaying) return
       this.#isReplaying = false
-      for (const token of this.#watches.keys()) this.#notify(token)
+      for (const token of this.#watches.keys()) this.#notifyWatchers(token)
     } finally {
       this.#markerCallbacks.delete(marker)
     }
@@ -112,7 +112,7 @@ export class OutcomeCache {
   restart(): void {
     this.#isReplaying = true
     this.#entries.clear()
-    this.#bytes = 0
+    this.#totalBytes = 0
   }
 
   close(): void {
@@ -124,6 +124,6 @@ export class OutcomeCache {
     const known = this.#entries.get(id)
     if (known === undefined) return
     this.#entries.delete(id)
-    this.#bytes -= known.bytes.length
+    this.#totalBytes -= known.bytes.length
   }
 }

@@ -11,7 +11,7 @@ const persistDelayMs = 1_500
 /** How often a connection retries acquiring the lock for creating queues. */
 const lockRetryMs = 100
 /** RESOURCE_LOCKED: the queue belongs to another connection. */
-const resourceLocked = 405
+const resourceLockedCode = 405
 /**
  * A quorum queue drops a message that has been requeued this many times, so the value is too high to be reached.
  * Without an explicit limit, newer brokers would apply their default.
@@ -60,11 +60,11 @@ export class QueueDeclarations {
   readonly #creationLockQueue: string
   #channel: Channel
   /** The completed and in-flight declarations made by {@link QueueDeclarations.declareOnce} on this connection. */
-  readonly #declared = new Map<string, Promise<unknown>>()
-  readonly #names = new Set<string>()
+  readonly #declarations = new Map<string, Promise<unknown>>()
+  readonly #knownQueueNames = new Set<string>()
   /** The queues to create the next time this connection holds the lock. */
   readonly #queuesToCreate = new Map<string, Options.AssertQueue>()
-  #creating: Promise<void> = Promise.resolve()
+  #pendingCreation: Promise<void> = Promise.resolve()
 
   constructor(connection: ChannelSource, declarer: Channel, creationLockQueue: string) {
     this.#connection = connection
@@ -75,7 +75,7 @@ export class QueueDeclarations {
 
   /** The queues that exist, as far as this connection knows. */
   get names(): readonly string[] {
-    return [...this.#names]
+    return [...this.#knownQueueNames]
   }
 
   /** Resolves when the queue exists and would survive a crash. */
@@ -83,56 +83,58 @@ export class QueueDeclarations {
     await this.declareOnce(queue, async () => {
       while (!(await this.#isCrashSafe(queue))) {
         this.#queuesToCreate.set(queue, { durable: true, ...options })
-        await (this.#creating = this.#creating.catch(() => undefined).then(() => this.#createPending()))
+        await (this.#pendingCreation = this.#pendingCreation
+          .catch(() => undefined)
+          .then(() => this.#createPendingQueues()))
       }
     })
-    this.#names.add(queue)
+    this.#knownQueueNames.add(queue)
   }
 
   /**
    * Declares a queue without the crash protection of `ensure`. The result isn't cached, because the queue may expire.
    */
   async declare(queue: string, options: Options.AssertQueue): Promise<void> {
-    await this.#declare((channel) => channel.assertQueue(queue, options))
+    await this.#runOnSharedChannel((channel) => channel.assertQueue(queue, options))
   }
 
   /** Runs a declaration once per connection. It runs again only if it failed or was invalidated. */
   async declareOnce(key: string, declare: (channel: Channel) => Promise<unknown>): Promise<void> {
-    let declared = this.#declared.get(key)
+    let declared = this.#declarations.get(key)
     if (declared === undefined) {
-      declared = this.#declare(declare)
-      this.#declared.set(key, declared)
-      declared.catch(() => this.#declared.delete(key))
+      declared = this.#runOnSharedChannel(declare)
+      this.#declarations.set(key, declared)
+      declared.catch(() => this.#declarations.delete(key))
     }
     await declared
   }
 
   /** Makes {@link QueueDeclarations.declareOnce} run a declaration again. */
   invalidate(key: string): void {
-    this.#declared.delete(key)
+    this.#declarations.delete(key)
   }
 
   invalidateAll(): void {
-    this.#declared.clear()
+    this.#declarations.clear()
   }
 
   /** The number of waiting messages. */
   async count(queue: string): Promise<number> {
-    return (await this.#declare((channel) => channel.checkQueue(queue))).messageCount
+    return (await this.#runOnSharedChannel((channel) => channel.checkQueue(queue))).messageCount
   }
 
   async consumerCount(queue: string): Promise<number> {
-    return (await this.#declare((channel) => channel.checkQueue(queue))).consumerCount
+    return (await this.#runOnSharedChannel((channel) => channel.checkQueue(queue))).consumerCount
   }
 
   async delete(queue: string): Promise<void> {
-    this.#declared.delete(queue)
-    this.#names.delete(queue)
-    await this.#declare((channel) => channel.deleteQueue(queue))
+    this.#declarations.delete(queue)
+    this.#knownQueueNames.delete(queue)
+    await this.#runOnSharedChannel((channel) => channel.deleteQueue(queue))
   }
 
   isDeclared(queue: string): Promise<boolean> {
-    return this.#exists((channel) => channel.checkQueue(queue))
+    return this.#requestSucceeds((channel) => channel.checkQueue(queue))
   }
 
   /** Resolves to the existing queue's value for the argument `name`, if it differs from the value in `options`. */
@@ -163,18 +165,18 @@ export class QueueDeclarations {
   }
 
   async #isCrashSafe(queue: string): Promise<boolean> {
-    return (await this.#isMarked(queue)) && (await this.isDeclared(queue))
+    return (await this.#hasMarkerExchange(queue)) && (await this.isDeclared(queue))
   }
 
-  #isMarked(queue: string): Promise<boolean> {
-    return this.#exists((channel) => channel.checkExchange(queue))
+  #hasMarkerExchange(queue: string): Promise<boolean> {
+    return this.#requestSucceeds((channel) => channel.checkExchange(queue))
   }
 
   /** Acquires the creation lock, and creates all pending queues. */
-  async #createPending(): Promise<void> {
+  async #createPendingQueues(): Promise<void> {
     if (this.#queuesToCreate.size === 0) return
     const lockOptions = { exclusive: true, durable: false }
-    while (!(await this.#exists((channel) => channel.assertQueue(this.#creationLockQueue, lockOptions)))) {
+    while (!(await this.#requestSucceeds((channel) => channel.assertQueue(this.#creationLockQueue, lockOptions)))) {
       await sleep(refSystemTimers, lockRetryMs)
     }
     try {
@@ -182,18 +184,18 @@ export class QueueDeclarations {
       for (const [queue, options] of this.#queuesToCreate) {
         this.#queuesToCreate.delete(queue)
         if (await this.#isCrashSafe(queue)) continue
-        if (!(await this.#isMarked(queue))) await this.#deleteIfEmpty(queue)
-        await this.#declare((channel) => channel.assertQueue(queue, options))
+        if (!(await this.#hasMarkerExchange(queue))) await this.#deleteIfEmpty(queue)
+        await this.#runOnSharedChannel((channel) => channel.assertQueue(queue, options))
         created.push(queue)
       }
       if (created.length === 0) return
       await sleep(refSystemTimers, persistDelayMs)
       for (const queue of created) {
-        await this.#declare((channel) => channel.assertExchange(queue, 'fanout', { durable: true }))
+        await this.#runOnSharedChannel((channel) => channel.assertExchange(queue, 'fanout', { durable: true }))
       }
     } finally {
       // If the lock can't be released, closing the connection releases it.
-      await this.#exists((channel) => channel.deleteQueue(this.#creationLockQueue)).catch(() =>
+      await this.#requestSucceeds((channel) => channel.deleteQueue(this.#creationLockQueue)).catch(() =>
         this.#connection.close(),
       )
     }
@@ -202,22 +204,23 @@ export class QueueDeclarations {
   /** Deletes an unmarked queue if it is empty, because a crash may have made it unusable. */
   async #deleteIfEmpty(queue: string): Promise<void> {
     const isDeclared = await this.isDeclared(queue)
-    if (isDeclared && (await this.count(queue)) === 0) await this.#declare((channel) => channel.deleteQueue(queue))
+    if (isDeclared && (await this.count(queue)) === 0)
+      await this.#runOnSharedChannel((channel) => channel.deleteQueue(queue))
   }
 
   /**
    * Resolves to true if a request succeeds, or to false if the queue or exchange is missing or belongs to another
    * connection.
    */
-  async #exists(request: (channel: Channel) => Promise<unknown>): Promise<boolean> {
+  async #requestSucceeds(request: (channel: Channel) => Promise<unknown>): Promise<boolean> {
     const rejection = await this.tryRequest(request)
     if (rejection === undefined) return true
-    if (rejection.code === resourceLocked || isNotFoundError(rejection)) return false
+    if (rejection.code === resourceLockedCode || isNotFoundError(rejection)) return false
     throw rejection
   }
 
   /** Runs a declaration on the shared channel. If it fails, the channel is replaced, because a rejection closes it. */
-  async #declare<T>(declare: (channel: Channel) => Promise<T>): Promise<T> {
+  async #runOnSharedChannel<T>(declare: (channel: Channel) => Promise<T>): Promise<T> {
     try {
       return await declare(this.#channel)
     } catch (error) {

@@ -9,15 +9,15 @@ export type JobState = (typeof JobState)[keyof typeof JobState]
 export class CountTable {
   readonly #table: TypedTable
   /** The count changes made by the current transaction, by job name. */
-  readonly #changes = new Map<string, CountRow>()
+  readonly #pendingDeltas = new Map<string, CountRow>()
 
   constructor(table: TypedTable) {
     this.#table = table
   }
 
   change(service: string, state: JobState, delta: number): void {
-    let changes = this.#changes.get(service)
-    if (changes === undefined) this.#changes.set(service, (changes = [0, 0, 0, 0]))
+    let changes = this.#pendingDeltas.get(service)
+    if (changes === undefined) this.#pendingDeltas.set(service, (changes = [0, 0, 0, 0]))
     changes[state] += delta
   }
 
@@ -29,12 +29,12 @@ export class CountTable {
   }
 
   beginTransaction(): void {
-    this.#changes.clear()
+    this.#pendingDeltas.clear()
   }
 
   /** Writes the count changes of the current transaction. */
   flush(): void {
-    for (const [service, changes] of this.#changes) {
+    for (const [service, changes] of this.#pendingDeltas) {
       const [ready, later, held, dead] = this.#table.get(['count', service]) ?? [0, 0, 0, 0]
       const [moreReady, moreLater, moreHeld, moreDead] = changes
       const sums: CountRow = [ready + moreReady, later + moreLater, held + moreHeld, dead + moreDead]

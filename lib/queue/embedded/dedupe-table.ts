@@ -6,7 +6,7 @@
 import type { DedupedJob } from '../engine.js'
 import type { TypedTable } from './table.js'
 
-const version = 1
+const rowFormatVersion = 1
 /**
  * When a new ID is stored, this many other IDs are checked and removed if their jobs have finished. Because IDs are
  * hashes, about one entry in this many is stale.
@@ -32,19 +32,20 @@ export class DedupeTable {
     const row = this.#table.get(['dedupe', id])
     if (row === undefined) return undefined
     const [rowVersion, token, earlier, attempts, expiresAt, blob] = row
-    if (rowVersion !== version) return undefined
+    if (rowVersion !== rowFormatVersion) return undefined
     return { token, earlier: earlier || undefined, attempts, expiresAt, blob: blob || undefined }
   }
 
   put(id: string, { token, earlier = '', attempts, expiresAt, blob = '' }: LatestJob): void {
     if (!this.#table.has(['dedupe', id])) this.#removeStaleAfter(id)
-    this.#table.put(['dedupe', id], [version, token, earlier, attempts, expiresAt, blob])
+    this.#table.put(['dedupe', id], [rowFormatVersion, token, earlier, attempts, expiresAt, blob])
   }
 
   #removeStaleAfter(id: string): void {
     for (const { key, value } of Array.from(this.#table.scan(['dedupe', id], ['dedupe'], cleanupBatchSize))) {
       const [stored, token, earlier] = value
-      if (stored !== version || this.#isUnfinished(token) || (earlier !== '' && this.#isUnfinished(earlier))) continue
+      if (stored !== rowFormatVersion || this.#isUnfinished(token) || (earlier !== '' && this.#isUnfinished(earlier)))
+        continue
       this.#table.remove(key)
     }
   }

@@ -97,7 +97,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     all: async () => this.#read(() => this.#records.all()),
     get: async (name) => this.#read(() => this.#records.get(name)),
     changes: async (mark) => this.#read(() => this.#records.changes(mark)),
-    replace: (record, jobs) => this.#replace(record, jobs),
+    replace: (record, jobs) => this.#replaceRecord(record, jobs),
   }
   readonly values: EngineValues = {
     get: async (group, key) => this.#read(() => this.#values.get(group, key)),
@@ -117,11 +117,11 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     park: (delivery) => this.#consumers.park(delivery),
     begin: (delivery) => this.#consumers.begin(delivery),
     refund: (delivery) => this.#consumers.refund(delivery),
-    readiness: (delivery, after) => this.#readiness(delivery, after),
+    readiness: (delivery, after) => this.#checkDependencies(delivery, after),
   }
   readonly deduping: EngineDeduping = { add: (job) => this.#writer.write((jobStore, now) => jobStore.dedupe(job, now)) }
   readonly lists: EngineLists = {
-    page: (...args) => this.#page(...args),
+    page: (...args) => this.#readJobPage(...args),
     held: async (service) => this.#read(() => this.#jobStore.held(service)),
     survey: () => this.#countJobs(),
   }
@@ -139,11 +139,11 @@ export class EmbeddedEngine implements Engine, SiblingListener {
    * The tokens of jobs that this process is storing or has just stored. A token is removed when a notice reports its
    * outcome.
    */
-  readonly #newTokens = new Set<string>()
-  #storedTokens: string[] = []
+  readonly #justAddedTokens = new Set<string>()
+  #tokensToUntrack: string[] = []
   /** The tokens of watched jobs whose outcomes have been announced but not read yet. */
   #settledTokens: string[] = []
-  #closed: Promise<void> | undefined
+  #closePromise: Promise<void> | undefined
 
   constructor(host: EmbeddedHost, keepMs: number) {
     const { table, process, clock } = host
@@ -154,7 +154,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
       wall: () => Math.floor(clock.wall()),
       soon: (run: () => void) => host.soon(run),
     }
-    this.#writer = new Writer(transactions, this.#jobStore, (notices) => this.#notify(notices))
+    this.#writer = new Writer(transactions, this.#jobStore, (notices) => this.#broadcastNotices(notices))
     this.#keepMs = keepMs
     this.#records = new RecordTable(table)
     this.#values = new ValueTable(table)
@@ -178,7 +178,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
       clock,
       read: (read) => this.#read(read),
       write: (step) => this.#writer.write(step),
-      isClosed: () => this.#closed !== undefined,
+      isClosed: () => this.#closePromise !== undefined,
     })
   }
 
@@ -202,7 +202,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
         const result = await this.#writer.write((jobStore, now) => {
           const added = jobStore.add(job, now)
           // Another process may finish the job before this process learns of the commit.
-          if (added !== 'dropped' && added !== 'again') this.#newTokens.add(token)
+          if (added !== 'dropped' && added !== 'again') this.#justAddedTokens.add(token)
           return added
         })
         if (result !== 'again') return result
@@ -247,7 +247,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     listeners.add(listener)
     // A job that was just stored has no outcome yet. Skipping the read helps most callers, because they start waiting
     // immediately.
-    const known = this.#newTokens.has(token) ? undefined : await this.outcome(token)
+    const known = this.#justAddedTokens.has(token) ? undefined : await this.outcome(token)
     if (known !== undefined) listener(known)
     return () => {
       listeners.delete(listener)
@@ -286,7 +286,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     })
   }
 
-  async #readiness(delivery: Delivery, after: JobDependencies): Promise<Readiness> {
+  async #checkDependencies(delivery: Delivery, after: JobDependencies): Promise<Readiness> {
     const held = this.#consumers.getHeldJob(delivery)
     if (held === undefined) return 'waits'
     if (this.#read(() => this.#jobStore.isHeld(held) && this.#jobStore.hasDependenciesMet(held.token))) return 'ready'
@@ -303,7 +303,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   /** Reads a page of jobs in several scans, and yields to the event loop between them. */
-  async #page(...[service, state, limit, start, options]: Parameters<EngineLists['page']>): Promise<JobPage> {
+  async #readJobPage(...[service, state, limit, start, options]: Parameters<EngineLists['page']>): Promise<JobPage> {
     const jobs: ListedJob[] = []
     for (let from = start, steps = 1; ; steps++) {
       const step = this.#read(() => this.#jobStore.list(service, state, limit - jobs.length, from, options))
@@ -347,7 +347,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     await this.#writer.write((jobStore) => jobStore.dropBlob(id))
   }
 
-  #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
+  #replaceRecord(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
     return this.#writer.write((jobStore, now, notices) => {
       const revision = this.#records.replace(record)
       if (revision === undefined) return undefined
@@ -362,7 +362,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   close(): Promise<void> {
-    return (this.#closed ??= this.#close())
+    return (this.#closePromise ??= this.#close())
   }
 
   async #close(): Promise<void> {
@@ -385,15 +385,15 @@ export class EmbeddedEngine implements Engine, SiblingListener {
    * first.
    */
   #untrackNewToken(token: string): void {
-    if (this.#storedTokens.push(token) > 1) return
+    if (this.#tokensToUntrack.push(token) > 1) return
     process.nextTick(() => {
-      for (const each of this.#storedTokens) this.#newTokens.delete(each)
-      this.#storedTokens = []
+      for (const each of this.#tokensToUntrack) this.#justAddedTokens.delete(each)
+      this.#tokensToUntrack = []
     })
   }
 
   protected checkOpen(): void {
-    if (this.#closed !== undefined) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
+    if (this.#closePromise !== undefined) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
   }
 
   /** Reads the latest state, which other processes may have changed. */
@@ -411,7 +411,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   /** Sends notices to the other processes, and handles them in this process too. */
-  #notify(notices: ReadonlySet<string>): void {
+  #broadcastNotices(notices: ReadonlySet<string>): void {
     const lines = [...notices]
     this.#host.notify(lines)
     for (const line of lines) this.onNotice(line)
@@ -427,12 +427,13 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   #onSettled(token: string): void {
-    this.#newTokens.delete(token)
-    if (this.#watches.has(token) && this.#settledTokens.push(token) === 1) queueMicrotask(() => this.#reportSettled())
+    this.#justAddedTokens.delete(token)
+    if (this.#watches.has(token) && this.#settledTokens.push(token) === 1)
+      queueMicrotask(() => this.#notifyOutcomeWatchers())
   }
 
   /** Reads the outcomes for a batch of notices together, because refreshing the snapshot costs more than a read. */
-  #reportSettled(): void {
+  #notifyOutcomeWatchers(): void {
     const tokens = this.#settledTokens
     this.#settledTokens = []
     let outcomes: (Uint8Array | undefined)[] = []
@@ -447,7 +448,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
 
   /** Rechecks jobs, locks, expiring items and watched outcomes. Called when notices may have been missed. */
   #recheckAll(): void {
-    this.#newTokens.clear()
+    this.#justAddedTokens.clear()
     this.#consumers.checkCancelled()
     this.#consumers.poll()
     this.#locks.recheck()
@@ -458,12 +459,12 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   // ---- other processes
 
   onProcessDied(process: string): void {
-    void this.#reclaim(process)
+    void this.#reclaimDeadProcess(process)
   }
 
   /** Requeues the jobs of a dead process, and grants its locks to the next waiters. */
-  async #reclaim(process: string): Promise<void> {
-    if (this.#closed !== undefined) return
+  async #reclaimDeadProcess(process: string): Promise<void> {
+    if (this.#closePromise !== undefined) return
     try {
       // The process may have been killed between a commit and its notices, so any change may have been missed.
       this.#recheckAll()

@@ -81,13 +81,13 @@ export class HeldTable {
   /** Removes a job from its batch. Returns whether the job was held. */
   remove({ token, attempt, process, batch }: HeldJob): boolean {
     if (attempt > firstAttempt) this.#table.remove(['losses', process, batch, token])
-    return removeFrom(this.#getBatch(['held', process, batch]), token)
+    return removeFromBatch(this.#getBatch(['held', process, batch]), token)
   }
 
   /** Removes a job from whichever batch contains it. Returns the process that held it, or undefined if none did. */
   removeToken(token: string): string | undefined {
     for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#getBatch(key)
-    for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return batch.process
+    for (const batch of this.#batches.values()) if (removeFromBatch(batch, token)) return batch.process
     return undefined
   }
 
@@ -144,7 +144,7 @@ function lossTrackingKey(process: string): Key<'losses'> {
   return ['losses', process, 0, '-']
 }
 
-function removeFrom(batch: HeldBatch, token: string): boolean {
+function removeFromBatch(batch: HeldBatch, token: string): boolean {
   if (!batch.attempts.delete(token)) return false
   batch.isChanged = true
   return true

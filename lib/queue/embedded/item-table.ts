@@ -3,7 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { Item, ItemChange, ItemRange, ItemResult } from '../engine.js'
 import { type Key, type Row, type Table, type TableEntry, TypedTable } from './table.js'
 
-const version = 1
+const rowFormatVersion = 1
 /**
  * Limits on the number of items (`maxPageItems`) and bytes (`maxPageBytes`) in a page, so that a page blocks neither
  * the event loop nor other writers.
@@ -20,12 +20,12 @@ export class ItemTable {
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
   get(store: string, key: string, now: number): Item | undefined {
-    return toLiveItem(this.#table.get(['item', encode(store), encode(key)]), now)
+    return toLiveItem(this.#table.get(['item', encodeKeyPart(store), encodeKeyPart(key)]), now)
   }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
   change(store: string, key: string, { value, revision }: ItemChange, now: number): ItemResult {
-    const [hexStore, hexKey] = [encode(store), encode(key)]
+    const [hexStore, hexKey] = [encodeKeyPart(store), encodeKeyPart(key)]
     const tableKey: Key<'item'> = ['item', hexStore, hexKey]
     const row = this.#table.get(tableKey)
     const found = toLiveItem(row, now)
@@ -39,7 +39,7 @@ export class ItemTable {
     const { bytes, expiresAt } = value
     const next = (this.#table.get(['items']) ?? 0) + 1
     this.#table.put(['items'], next)
-    this.#table.put(tableKey, [version, next, expiresAt, bytes])
+    this.#table.put(tableKey, [rowFormatVersion, next, expiresAt, bytes])
     if (expiresAt !== Infinity) this.#table.put(['lapse', expiresAt, hexStore, hexKey], bytes.length)
     return { isDone: true }
   }
@@ -78,10 +78,13 @@ export class ItemTable {
 
   #readPage({ store, prefix, from }: ItemRange): { entries: TableEntry<'item'>[]; next: string | undefined } {
     const entries: TableEntry<'item'>[] = []
-    const name = encode(store)
+    const name = encodeKeyPart(store)
     let bytes = 0
     // `g` sorts after every hex digit, so the range covers all keys with the prefix.
-    for (const entry of this.#table.scan(['item', name, encode(from)], ['item', name, `${encode(prefix)}g`])) {
+    for (const entry of this.#table.scan(
+      ['item', name, encodeKeyPart(from)],
+      ['item', name, `${encodeKeyPart(prefix)}g`],
+    )) {
       if (entries.length === maxPageItems || bytes >= maxPageBytes) return { entries, next: decodeUserKey(entry.key) }
       entries.push(entry)
       bytes += decodeItem(entry.value).bytes.length
@@ -101,7 +104,7 @@ function toLiveItem(row: Row<'item'> | undefined, now: number): Item | undefined
 }
 
 function decodeItem([rowVersion, revision, expiresAt, bytes]: Row<'item'>): Item {
-  if (rowVersion === version) return { revision, expiresAt, bytes }
+  if (rowVersion === rowFormatVersion) return { revision, expiresAt, bytes }
   throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
 }
 
@@ -109,7 +112,7 @@ function decodeItem([rowVersion, revision, expiresAt, bytes]: Row<'item'>): Item
  * Hex-encodes a user-supplied string, which can't be used in a table key directly; see `value-table.ts`. Hex preserves
  * sort order and prefixes. The longest store name and key take 1,424 of the 1,978 bytes allowed for a table key.
  */
-function encode(text: string): string {
+function encodeKeyPart(text: string): string {
   return Buffer.from(text).toString('hex')
 }
 

@@ -53,20 +53,20 @@ export class EmbeddedJobStore {
   readonly queuedJobNames = new Set<string>()
   readonly #table: TypedTable
   readonly #counts: CountTable
-  readonly #held: HeldTable
+  readonly #heldJobs: HeldTable
   readonly #expiries: ExpiryTable
-  readonly #waits: WaitTable
-  readonly #dedupes: DedupeTable
+  readonly #dependencyWaits: WaitTable
+  readonly #dedupeTable: DedupeTable
   /** The last sequence number, if this transaction has used one. */
-  #seq: number | undefined
+  #lastSeq: number | undefined
 
   constructor(table: Table) {
     this.#table = new TypedTable(table)
     this.#counts = new CountTable(this.#table)
-    this.#held = new HeldTable(this.#table)
+    this.#heldJobs = new HeldTable(this.#table)
     this.#expiries = new ExpiryTable(this.#table, (token) => this.#removeOutcome(token))
-    this.#waits = new WaitTable(this.#table, (token) => this.#dependencyStatus(token))
-    this.#dedupes = new DedupeTable(this.#table, (token) => this.#getJob(token) !== undefined)
+    this.#dependencyWaits = new WaitTable(this.#table, (token) => this.#dependencyStatus(token))
+    this.#dedupeTable = new DedupeTable(this.#table, (token) => this.#getJob(token) !== undefined)
   }
 
   /**
@@ -77,15 +77,15 @@ export class EmbeddedJobStore {
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, isKeyed, after } = added
     if (isKeyed) {
-      let known = this.#jobOrOutcome(token)
+      let known = this.#getJobOrOutcome(token)
       if (known !== undefined && 'outcome' in known) {
         this.#expiries.sweep(now)
-        known = this.#jobOrOutcome(token)
+        known = this.#getJobOrOutcome(token)
       }
       if (known !== undefined) return 'outcome' in known && this.#expiries.hasExpired(now) ? 'again' : 'dropped'
     }
     const unknown = after?.tokens.find((dependency) => !this.has(dependency))
-    this.#store(added, this.#nextSeq(), now)
+    this.#storeJob(added, this.#nextSeq(), now)
     return unknown === undefined ? 'stored' : { unknown }
   }
 
@@ -95,7 +95,7 @@ export class EmbeddedJobStore {
    * dependency, so it runs even if the earlier job fails.
    */
   dedupe(added: DedupedJob, now: number): string {
-    const latest = this.#dedupes.get(added.id)
+    const latest = this.#dedupeTable.get(added.id)
     const job = latest && this.#getJob(latest.token)
     const queueKey = latest && job && this.#findQueueKey(latest.token, job)
     let { token } = added
@@ -114,23 +114,26 @@ export class EmbeddedJobStore {
       earlier = [latest?.token, latest?.earlier].find((it) => it !== undefined && this.#dependencyStatus(it) === 'open')
     }
     const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: successorExpiry }
-    this.#store({ ...added, token, after }, queueKey && job ? job.seq : this.#nextSeq(), now)
-    this.#dedupes.put(added.id, { ...added, token, earlier })
+    this.#storeJob({ ...added, token, after }, queueKey && job ? job.seq : this.#nextSeq(), now)
+    this.#dedupeTable.put(added.id, { ...added, token, earlier })
     return token
   }
 
-  #store({ token, service, bytes, delayMs, priority, after }: NewJob, seq: number, now: number): void {
+  #storeJob({ token, service, bytes, delayMs, priority, after }: NewJob, seq: number, now: number): void {
     const rank = maxPriority - priority
     const row: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
-    const job = this.#put(token, row)
-    const wait = after && this.#waits.add(token, seq, after, now)
+    const job = this.#putJobRow(token, row)
+    const wait = after && this.#dependencyWaits.add(token, seq, after, now)
     if (wait === undefined || delayMs > 0) this.#enqueue([token, firstAttempt], job, delayMs, now)
     else this.#enqueueDependent([token, firstAttempt], job, wait, now)
   }
 
   /** Claims up to `limit` jobs with a job name for a process. Quarantined jobs are skipped. */
   take(service: string, process: string, limit: number): HeldJob[] {
-    return this.#hold([...this.#table.scan(['ready', service], ['ready', service, maxPriority], limit)], process)
+    return this.#claimEntries(
+      [...this.#table.scan(['ready', service], ['ready', service, maxPriority], limit)],
+      process,
+    )
   }
 
   /**
@@ -138,10 +141,10 @@ export class EmbeddedJobStore {
    * as an ordinary job.
    */
   takeQuarantined(service: string, process: string): HeldJob[] {
-    return this.#hold([...this.#table.scan(['ready', service, quarantineRank], ['ready', service], 1)], process)
+    return this.#claimEntries([...this.#table.scan(['ready', service, quarantineRank], ['ready', service], 1)], process)
   }
 
-  #hold(entries: readonly TableEntry<'ready'>[], process: string): HeldJob[] {
+  #claimEntries(entries: readonly TableEntry<'ready'>[], process: string): HeldJob[] {
     const taken: HeldJob[] = []
     let batch = 0
     for (const { key, value } of entries) {
@@ -152,7 +155,7 @@ export class EmbeddedJobStore {
       if (taken.length % maxBatchSize === 0) batch = this.#nextSeq()
       const { service, bytes } = job
       const held = { token, service, bytes, attempt, losses, process, batch }
-      this.#held.put(held, losses >= quarantineThreshold ? 'parked' : 'begun')
+      this.#heldJobs.put(held, losses >= quarantineThreshold ? 'parked' : 'begun')
       this.#counts.change(service, JobState.ready, -1)
       this.#counts.change(service, JobState.held, 1)
       taken.push(held)
@@ -168,7 +171,7 @@ export class EmbeddedJobStore {
       const job = this.#getJob(token)
       if (job === undefined) continue
       this.#counts.change(job.service, JobState.later, -1)
-      const wait = this.#waits.isUsed ? this.#waits.get(token, job.seq) : undefined
+      const wait = this.#dependencyWaits.isUsed ? this.#dependencyWaits.get(token, job.seq) : undefined
       if (wait === undefined) this.#enqueue(value, job, 0, now)
       else this.#enqueueDependent(value, job, wait, now)
     }
@@ -191,17 +194,17 @@ export class EmbeddedJobStore {
 
   /** Replaces a job with its outcome. Returns false if the job is no longer held. */
   finish(held: HeldJob, outcome: Uint8Array, expiresAt: number): boolean {
-    if (!this.#release(held)) return false
-    this.#settle(held.token, outcome, expiresAt)
+    if (!this.#releaseHeldJob(held)) return false
+    this.#storeFinalOutcome(held.token, outcome, expiresAt)
     return true
   }
 
   /** Puts a job back in the queue. Returns false if it is no longer held. */
   requeue(held: HeldJob, attempt: number, delayMs: number, now: number): boolean {
     const job = this.#getJob(held.token)
-    if (!this.#release(held) || job === undefined) return false
+    if (!this.#releaseHeldJob(held) || job === undefined) return false
     // The due time is stored with the job, so that a cancellation finds it among the delayed jobs.
-    if (delayMs > 0) this.#put(held.token, [job.service, job.rank, job.seq, job.bytes, now + delayMs])
+    if (delayMs > 0) this.#putJobRow(held.token, [job.service, job.rank, job.seq, job.bytes, now + delayMs])
     this.#enqueue(toWaitingRow(held.token, attempt, held.losses), job, delayMs, now)
     return true
   }
@@ -210,35 +213,36 @@ export class EmbeddedJobStore {
   bury(held: HeldJob, outcome: Uint8Array): boolean {
     const { token, service } = held
     const job = this.#getJob(token)
-    if (!this.#release(held) || job === undefined) return false
+    if (!this.#releaseHeldJob(held) || job === undefined) return false
     this.#table.put(['dead', service, job.seq], [token, outcome])
     // The rank is reset now, because an earlier release may be the one that retries the job.
     if (job.rank >= quarantineRank) this.#setRankTier(token, 0)
     this.#counts.change(service, JobState.dead, 1)
-    if (this.#waits.isUsed) for (const waiter of this.#waits.getDependents(token)) this.#wake(waiter)
+    if (this.#dependencyWaits.isUsed)
+      for (const waiter of this.#dependencyWaits.getDependents(token)) this.#wakeDependent(waiter)
     return true
   }
 
   /** Records that a held job hasn't started yet. */
   park(held: HeldJob): void {
-    if (this.#held.has(held)) this.#held.put(held, 'parked')
+    if (this.#heldJobs.has(held)) this.#heldJobs.put(held, 'parked')
   }
 
   /** Records that a parked job is starting. Returns false if it is no longer held. */
   unpark(held: HeldJob): boolean {
-    if (!this.#held.has(held)) return false
-    this.#held.put(held, 'begun')
+    if (!this.#heldJobs.has(held)) return false
+    this.#heldJobs.put(held, 'begun')
     return true
   }
 
   /** Whether a job is still held as of the last commit. */
   isHeld(held: HeldJob): boolean {
-    return this.#held.isCommitted(held)
+    return this.#heldJobs.isCommitted(held)
   }
 
   /** The outcome of a finished job or a dead letter. */
   outcome(token: string): Uint8Array | undefined {
-    const known = this.#jobOrOutcome(token)
+    const known = this.#getJobOrOutcome(token)
     if (known === undefined || 'outcome' in known) return known?.outcome
     const [, outcome] = this.#table.get(['dead', known.service, known.seq]) ?? []
     return outcome
@@ -251,7 +255,7 @@ export class EmbeddedJobStore {
 
   /** See {@link Engine.find}. */
   find(token: string): FoundJob | undefined {
-    const known = this.#jobOrOutcome(token)
+    const known = this.#getJobOrOutcome(token)
     if (known === undefined) return undefined
     if ('outcome' in known) return { token, state: 'finished', dueAt: undefined, outcome: known.outcome }
     const job = { token, service: known.service, bytes: known.bytes, dueAt: undefined }
@@ -263,7 +267,7 @@ export class EmbeddedJobStore {
       const dueAt = dueTimeFromKey(queueKey)
       return { ...job, state: dueAt === undefined ? 'waiting' : 'delayed', attempts: attempt - 1, dueAt }
     }
-    const attempts = this.#held.attemptOf(token)
+    const attempts = this.#heldJobs.attemptOf(token)
     // Releases up to 1.1.0 do not store the due time of a retry with the job.
     return attempts === undefined ? { ...job, state: 'delayed' } : { ...job, state: 'running', attempts }
   }
@@ -278,8 +282,8 @@ export class EmbeddedJobStore {
     const job = this.#removeDeadLetter(token)
     if (job === undefined) return false
     this.#enqueue([token, firstAttempt], job, 0, now)
-    if (this.#waits.isUsed)
-      for (const each of [token, ...this.#waits.getDependents(token)]) this.#delayIfBlocked(each, now)
+    if (this.#dependencyWaits.isUsed)
+      for (const each of [token, ...this.#dependencyWaits.getDependents(token)]) this.#delayIfBlocked(each, now)
     return true
   }
 
@@ -289,7 +293,7 @@ export class EmbeddedJobStore {
    */
   #delayIfBlocked(token: string, now: number): void {
     const job = this.#getJob(token)
-    const wait = job && this.#waits.get(token, job.seq)
+    const wait = job && this.#dependencyWaits.get(token, job.seq)
     if (job === undefined || wait === undefined || wait.expiresAt === successorExpiry) return
     const row = this.#table.take(['ready', job.service, job.rank, job.seq])
     if (row === undefined) return
@@ -300,7 +304,7 @@ export class EmbeddedJobStore {
   /** Replaces a dead letter with an outcome. Returns the job's bytes, or undefined if there is no such dead letter. */
   discard(token: string, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#removeDeadLetter(token)
-    if (job !== undefined) this.#settle(token, outcome, expiresAt)
+    if (job !== undefined) this.#storeFinalOutcome(token, outcome, expiresAt)
     return job?.bytes
   }
 
@@ -342,7 +346,7 @@ export class EmbeddedJobStore {
 
   /** See {@link EngineLists.held}. */
   held(service: string): ListedJob[] {
-    return this.#held.tokens().flatMap((token) => {
+    return this.#heldJobs.tokens().flatMap((token) => {
       const job = this.#getJob(token)
       return job?.service === service ? { token, bytes: job.bytes, dueAt: undefined } : []
     })
@@ -359,7 +363,7 @@ export class EmbeddedJobStore {
     const due = this.#getStoredDueTime(token, job)
     if (due !== undefined) return due
     if (this.#table.has(['ready', service, rank, seq]) || this.#table.has(['dead', service, seq])) return undefined
-    if (this.#held.tokens().includes(token)) return undefined
+    if (this.#heldJobs.tokens().includes(token)) return undefined
     return this.#scanForDueTime(seq)
   }
 
@@ -373,7 +377,7 @@ export class EmbeddedJobStore {
     if (job === undefined || this.#table.has(['dead', job.service, job.seq])) return undefined
     const state = this.#dequeue(token, job, due)
     if (state !== undefined) this.#counts.change(job.service, state, -1)
-    this.#settle(token, outcome, expiresAt)
+    this.#storeFinalOutcome(token, outcome, expiresAt)
     return job.bytes
   }
 
@@ -385,7 +389,7 @@ export class EmbeddedJobStore {
     const { service, rank, seq } = job
     if (this.#table.take(['ready', service, rank, seq])) return JobState.ready
     if (due !== undefined && this.#table.take(['later', due, seq])) return JobState.later
-    const holder = this.#held.removeToken(token)
+    const holder = this.#heldJobs.removeToken(token)
     if (holder !== undefined) {
       this.#blockSuccessor(token, holder)
       return JobState.held
@@ -401,8 +405,8 @@ export class EmbeddedJobStore {
    * it or is gone.
    */
   #blockSuccessor(token: string, process: string): void {
-    if (!this.#waits.isUsed || this.#table.get(['life', process]) !== 2) return
-    const successor = this.#waits
+    if (!this.#dependencyWaits.isUsed || this.#table.get(['life', process]) !== 2) return
+    const successor = this.#dependencyWaits
       .getDependents(token)
       .find((waiter) => this.#getWait(waiter)?.expiresAt === successorExpiry)
     if (successor !== undefined) this.#table.put(['lingers', token], [process, successor])
@@ -411,7 +415,7 @@ export class EmbeddedJobStore {
   /** Unblocks the deduplicated job that follows a cancelled job, if there is one. */
   unblockSuccessor(token: string): void {
     const [, successor] = this.#table.take(['lingers', token]) ?? []
-    if (successor !== undefined) this.#wake(successor)
+    if (successor !== undefined) this.#wakeDependent(successor)
   }
 
   #isBlockedByCancelled(token: string, { failed }: DependencyWait): boolean {
@@ -425,7 +429,7 @@ export class EmbeddedJobStore {
   /** Whether all of a job's dependencies are known to have succeeded as of the last commit. */
   hasDependenciesMet(token: string): boolean {
     const wait = this.#getWait(token)
-    return wait !== undefined && this.#waits.hasDependenciesMet(token, wait)
+    return wait !== undefined && this.#dependencyWaits.hasDependenciesMet(token, wait)
   }
 
   /** Whether a held job with an expiration time became ready before its next dependency check was due. */
@@ -438,38 +442,39 @@ export class EmbeddedJobStore {
   readiness(held: HeldJob, after: JobDependencies, now: number): Readiness {
     const { token } = held
     const job = this.#getJob(token)
-    if (job === undefined || !this.#held.has(held)) return 'waits'
-    if (this.#waits.get(token, job.seq) === undefined) this.#waits.add(token, job.seq, after, now)
-    return this.#waits.check(token)
+    if (job === undefined || !this.#heldJobs.has(held)) return 'waits'
+    if (this.#dependencyWaits.get(token, job.seq) === undefined) this.#dependencyWaits.add(token, job.seq, after, now)
+    return this.#dependencyWaits.check(token)
   }
 
   /** Requeues a held job so that it waits for its dependencies. Returns false if it is no longer held. */
   defer(held: HeldJob, now: number): boolean {
     const job = this.#getJob(held.token)
-    const wait = job && this.#waits.get(held.token, job.seq)
-    if (job === undefined || wait === undefined || !this.#release(held)) return false
+    const wait = job && this.#dependencyWaits.get(held.token, job.seq)
+    if (job === undefined || wait === undefined || !this.#releaseHeldJob(held)) return false
     this.#enqueueDependent(toWaitingRow(held.token, held.attempt, held.losses), job, wait, now)
     return true
   }
 
   #getWait(token: string): DependencyWait | undefined {
-    return this.#waits.get(token, this.#getJob(token)?.seq ?? 0)
+    return this.#dependencyWaits.get(token, this.#getJob(token)?.seq ?? 0)
   }
 
   /** Queues a job that has dependencies: as delayed if it still has to wait for them, and otherwise as ready. */
   #enqueueDependent(row: WaitingRow, job: StoredJob, wait: DependencyWait, now: number): void {
     const [token] = row
     const isOver =
-      wait.expiresAt <= now || (this.#waits.check(token) !== 'waits' && !this.#isBlockedByCancelled(token, wait))
+      wait.expiresAt <= now ||
+      (this.#dependencyWaits.check(token) !== 'waits' && !this.#isBlockedByCancelled(token, wait))
     const delayMs = isOver ? 0 : Math.min(recheckDelayMs(now - wait.since), Math.ceil(wait.expiresAt - now))
-    if (!isOver) this.#waits.put(token, { ...wait, due: now + delayMs })
+    if (!isOver) this.#dependencyWaits.put(token, { ...wait, due: now + delayMs })
     this.#enqueue(row, job, delayMs, now)
   }
 
   /** Makes a job ready if it is delayed only because of its dependencies. */
-  #wake(token: string): void {
+  #wakeDependent(token: string): void {
     const job = this.#getJob(token)
-    const wait = job && this.#waits.get(token, job.seq)
+    const wait = job && this.#dependencyWaits.get(token, job.seq)
     const row = wait && this.#table.get(['later', wait.due, wait.seq])
     if (job === undefined || wait === undefined || row === undefined || this.#isBlockedByCancelled(token, wait)) return
     this.#table.remove(['later', wait.due, wait.seq])
@@ -479,12 +484,12 @@ export class EmbeddedJobStore {
 
   /** Passes a job's final outcome to the jobs that wait for it. */
   #notifyDependents(token: string, outcome: Uint8Array): void {
-    this.#waits.remove(token)
-    for (const waiter of this.#waits.propagateOutcome(token, isSuccess(outcome))) this.#wake(waiter)
+    this.#dependencyWaits.remove(token)
+    for (const waiter of this.#dependencyWaits.propagateOutcome(token, isSuccess(outcome))) this.#wakeDependent(waiter)
   }
 
   #dependencyStatus(token: string): DependencyStatus {
-    const known = this.#jobOrOutcome(token)
+    const known = this.#getJobOrOutcome(token)
     if (known === undefined) return 'unknown'
     if ('outcome' in known) return isSuccess(known.outcome) ? 'done' : 'failed'
     return this.#table.has(['dead', known.service, known.seq]) ? 'dead' : 'open'
@@ -502,7 +507,7 @@ export class EmbeddedJobStore {
     for (let head = this.firstReady(service); head !== undefined; head = this.firstReady(service, head.rank + 1)) {
       const job = this.#getJob(head.token)
       if (job === undefined) break
-      heads.push(this.#waits.get(head.token, job.seq)?.due || (job.due ?? job.bytes))
+      heads.push(this.#dependencyWaits.get(head.token, job.seq)?.due || (job.due ?? job.bytes))
     }
     return heads
   }
@@ -517,7 +522,7 @@ export class EmbeddedJobStore {
       const [, dueAt, seq] = key
       const [token] = value
       const service = this.#getJob(token)?.service
-      if (service === undefined || this.#waits.get(token, seq) !== undefined) continue
+      if (service === undefined || this.#dependencyWaits.get(token, seq) !== undefined) continue
       const known = overdue.get(service)
       if (known === undefined) overdue.set(service, { count: 1, dueAt })
       else known.count++
@@ -560,7 +565,7 @@ export class EmbeddedJobStore {
     this.#table.put(['format'], format)
     this.#table.put(['release'], release)
     this.#table.put(['life', process], 2)
-    this.#held.registerProcess(process)
+    this.#heldJobs.registerProcess(process)
   }
 
   processes(): string[] {
@@ -570,7 +575,7 @@ export class EmbeddedJobStore {
   /** Unregisters a process, and requeues the jobs that it held. */
   removeProcess(process: string, counting: Counting, now: number): void {
     this.#table.remove(['life', process])
-    const orphaned = this.#held.removeProcess(process)
+    const orphaned = this.#heldJobs.removeProcess(process)
     const quarantined = orphaned.filter(({ hasStarted, losses }) => hasStarted && losses >= quarantineThreshold)
     const lastBatch = Math.max(...quarantined.map(({ batch }) => batch))
     for (const { token, attempt, batch, hasStarted, losses: before } of orphaned) {
@@ -591,11 +596,11 @@ export class EmbeddedJobStore {
 
   /** Starts a transaction by discarding any in-memory state left by a failed one, and removing expired outcomes. */
   beginTransaction(now: number): void {
-    this.#seq = undefined
+    this.#lastSeq = undefined
     this.queuedJobNames.clear()
     this.#counts.beginTransaction()
-    this.#held.beginTransaction()
-    this.#waits.beginTransaction()
+    this.#heldJobs.beginTransaction()
+    this.#dependencyWaits.beginTransaction()
     // The expiry table goes last, because removing expired outcomes changes entries in the other tables.
     this.#expiries.beginTransaction(now)
   }
@@ -603,9 +608,9 @@ export class EmbeddedJobStore {
   /** Writes the entries that were accumulated in memory during the transaction. */
   flush(): void {
     this.#counts.flush()
-    this.#held.flush()
+    this.#heldJobs.flush()
     this.#expiries.flush(() => this.#nextSeq())
-    if (this.#seq !== undefined) this.#table.put(['seq'], this.#seq)
+    if (this.#lastSeq !== undefined) this.#table.put(['seq'], this.#lastSeq)
   }
 
   // ---- entries
@@ -615,14 +620,14 @@ export class EmbeddedJobStore {
     return row === undefined || row.length === 1 ? undefined : parseJobRow(row)
   }
 
-  #jobOrOutcome(token: string): StoredJob | { readonly outcome: Uint8Array } | undefined {
+  #getJobOrOutcome(token: string): StoredJob | { readonly outcome: Uint8Array } | undefined {
     const row = this.#table.get(['job', token])
     if (row?.length !== 1) return row && parseJobRow(row)
     const [outcome] = row
     return { outcome }
   }
 
-  #put(token: string, row: JobRow): StoredJob {
+  #putJobRow(token: string, row: JobRow): StoredJob {
     this.#table.put(['job', token], row)
     return parseJobRow(row)
   }
@@ -636,7 +641,7 @@ export class EmbeddedJobStore {
   }
 
   #getStoredDueTime(token: string, { seq, due: lastDue }: StoredJob): number | undefined {
-    const dues = [lastDue, this.#waits.get(token, seq)?.due]
+    const dues = [lastDue, this.#dependencyWaits.get(token, seq)?.due]
     return dues.find((due) => due !== undefined && this.#table.has(['later', due, seq]))
   }
 
@@ -651,7 +656,7 @@ export class EmbeddedJobStore {
   /** Moves a stored job that isn't ready to another tier of ranks; see {@link quarantineRank}. */
   #setRankTier(token: string, tier: 0 | 1 | 2): StoredJob {
     const [service, rank, ...rest] = this.#table.get(['job', token]) as JobRow
-    return this.#put(token, [service, (rank % quarantineRank) + tier * quarantineRank, ...rest])
+    return this.#putJobRow(token, [service, (rank % quarantineRank) + tier * quarantineRank, ...rest])
   }
 
   #enqueue(row: WaitingRow, job: StoredJob, delayMs: number, now: number): void {
@@ -664,8 +669,8 @@ export class EmbeddedJobStore {
     this.queuedJobNames.add(service)
   }
 
-  #release(held: HeldJob): boolean {
-    if (!this.#held.remove(held)) {
+  #releaseHeldJob(held: HeldJob): boolean {
+    if (!this.#heldJobs.remove(held)) {
       this.unblockSuccessor(held.token)
       return false
     }
@@ -680,22 +685,22 @@ export class EmbeddedJobStore {
     return job
   }
 
-  #settle(token: string, outcome: Uint8Array, expiresAt: number): void {
+  #storeFinalOutcome(token: string, outcome: Uint8Array, expiresAt: number): void {
     this.#table.put(['job', token], [outcome])
     this.#expiries.addOutcome(token, expiresAt)
-    if (this.#waits.isUsed) this.#notifyDependents(token, outcome)
+    if (this.#dependencyWaits.isUsed) this.#notifyDependents(token, outcome)
   }
 
   #removeOutcome(token: string): void {
     // Pass the outcome to dependent jobs before removing it, because a worker on an earlier release doesn't do so.
-    const known = this.#waits.isUsed ? this.#jobOrOutcome(token) : undefined
+    const known = this.#dependencyWaits.isUsed ? this.#getJobOrOutcome(token) : undefined
     if (known !== undefined && 'outcome' in known) this.#notifyDependents(token, known.outcome)
     this.#table.remove(['job', token])
   }
 
   #nextSeq(): number {
-    this.#seq ??= this.#table.get(['seq']) ?? 0
-    return ++this.#seq
+    this.#lastSeq ??= this.#table.get(['seq']) ?? 0
+    return ++this.#lastSeq
   }
 }
 

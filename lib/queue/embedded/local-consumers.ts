@@ -73,12 +73,12 @@ export class LocalConsumers {
   readonly #deps: LocalConsumersDeps
   readonly #consumers = new Set<LocalConsumer>()
   /** The consumers by job name, as truncated by {@link toNoticeName}. */
-  readonly #byName = new Map<string, Set<LocalConsumer>>()
+  readonly #consumersByJobName = new Map<string, Set<LocalConsumer>>()
   /** Consumers that poll again when the timer fires, because of an error, a pause or a rate limit. */
-  readonly #postponed = new Set<LocalConsumer>()
-  readonly #held = new Map<number, LocalDelivery>()
-  readonly #parked = new Set<LocalDelivery>()
-  readonly #rules = new JobControlReader()
+  readonly #postponedConsumers = new Set<LocalConsumer>()
+  readonly #heldJobs = new Map<number, LocalDelivery>()
+  readonly #parkedJobs = new Set<LocalDelivery>()
+  readonly #controlsReader = new JobControlReader()
   /** Consumers for which there may be quarantined jobs. */
   readonly #quarantineCandidates = new Set<LocalConsumer>()
   readonly #quarantineSlot: QuarantineSlot<LocalDelivery>
@@ -108,11 +108,11 @@ export class LocalConsumers {
       onIdle: [],
     }
     const name = toNoticeName(service)
-    const named = this.#byName.get(name) ?? new Set()
-    this.#byName.set(name, named.add(consumer))
+    const named = this.#consumersByJobName.get(name) ?? new Set()
+    this.#consumersByJobName.set(name, named.add(consumer))
     this.#consumers.add(consumer)
     // The new consumer takes over a stopped consumer's jobs, or the two together could exceed the concurrency.
-    for (const delivery of this.#held.values()) {
+    for (const delivery of this.#heldJobs.values()) {
       if (delivery.service !== service || !delivery.consumer.isStopped) continue
       delivery.consumer = consumer
       if (!delivery.isSlotReleased) consumer.freeSlots--
@@ -122,9 +122,9 @@ export class LocalConsumers {
       stop: async () => {
         consumer.isStopped = true
         this.#consumers.delete(consumer)
-        this.#postponed.delete(consumer)
+        this.#postponedConsumers.delete(consumer)
         this.#quarantineCandidates.delete(consumer)
-        if (named.delete(consumer) && named.size === 0) this.#byName.delete(name)
+        if (named.delete(consumer) && named.size === 0) this.#consumersByJobName.delete(name)
         if (consumer.isClaiming) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
       },
     }
@@ -140,20 +140,20 @@ export class LocalConsumers {
 
   /** Requeues the parked jobs. Must run in the transaction that unregisters this process. */
   requeueParked(now: number): void {
-    for (const { held } of this.#parked) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
+    for (const { held } of this.#parkedJobs) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
 
   /** Returns the pauses and limits. Call it inside a read or a transaction. */
   rules(): JobControls {
     const { records } = this.#deps
-    return this.#rules.read(records.get(pausesRecordName), records.get(limitsRecordName))
+    return this.#controlsReader.read(records.get(pausesRecordName), records.get(limitsRecordName))
   }
 
   // ---- claiming jobs
 
   /** Claims runnable jobs with one job name, or with any, for the consumers that have free slots. */
   poll(service?: string): void {
-    this.#poll(service === undefined ? this.#consumers : (this.#byName.get(toNoticeName(service)) ?? []))
+    this.#poll(service === undefined ? this.#consumers : (this.#consumersByJobName.get(toNoticeName(service)) ?? []))
   }
 
   /** Polls for jobs for these consumers, and for delayed jobs with any job name that have become due. */
@@ -168,7 +168,7 @@ export class LocalConsumers {
       this.#deps.read(() => this.#pollNow(available, anyAvailable))
     } catch (error) {
       log('%O', error)
-      for (const consumer of available) this.#postponed.add(consumer)
+      for (const consumer of available) this.#postponedConsumers.add(consumer)
       this.#schedulePoll(retryDelayMs)
     }
   }
@@ -193,7 +193,7 @@ export class LocalConsumers {
         continue
       }
       const waitMs = this.#nextAllowedStart(consumer, now) - now
-      if (waitMs > 0) this.#postpone(consumer, Math.min(Math.ceil(waitMs), controlsPollMs))
+      if (waitMs > 0) this.#postponePoll(consumer, Math.min(Math.ceil(waitMs), controlsPollMs))
       else if (first.rank < quarantineRank) void this.#claimJobs(consumer)
     }
     const next = this.#nextQuarantineClaimer(now)
@@ -217,8 +217,8 @@ export class LocalConsumers {
     return next?.consumer
   }
 
-  #postpone(consumer: LocalConsumer, ms: number): void {
-    this.#postponed.add(consumer)
+  #postponePoll(consumer: LocalConsumer, ms: number): void {
+    this.#postponedConsumers.add(consumer)
     this.#schedulePoll(ms)
   }
 
@@ -229,8 +229,8 @@ export class LocalConsumers {
     this.#nextPollAt = clock.now() + ms
     this.#cancelTimer?.()
     this.#cancelTimer = setLongTimeout(clock, ms, () => {
-      const consumers = [...this.#postponed]
-      this.#postponed.clear()
+      const consumers = [...this.#postponedConsumers]
+      this.#postponedConsumers.clear()
       this.#nextPollAt = Infinity
       this.#poll(consumers)
     })
@@ -245,7 +245,7 @@ export class LocalConsumers {
     if (perSecond === undefined) return now
     // A rate-limited consumer with a parked job claims no more jobs, or they would all start in a burst when slots free
     // up.
-    for (const parked of this.#parked) if (parked.consumer === consumer) return Infinity
+    for (const parked of this.#parkedJobs) if (parked.consumer === consumer) return Infinity
     return rateLimiter.nextStartAt(getLastStart(this.#deps.records.get(rateRecordName(service))), perSecond, now)
   }
 
@@ -271,13 +271,13 @@ export class LocalConsumers {
       })
     for (const held of taken ?? []) {
       if (!consumer.isClaimStale || this.#isHeld(held)) this.#deliver(consumer, held, hasPermit)
-      else this.#dropCancelled(held)
+      else this.#dropCancelledJob(held)
     }
     // Cleared only after the deliveries, because a job that is settled during its delivery sets `needsAnotherClaim`.
     consumer.isClaiming = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
     if (this.#quarantineClaimer === consumer) this.#quarantineClaimer = undefined
-    if (taken === undefined) this.#postpone(consumer, retryDelayMs)
+    if (taken === undefined) this.#postponePoll(consumer, retryDelayMs)
     else if (consumer.needsAnotherClaim && !consumer.isStopped) void this.#claimJobs(consumer)
     else this.#poll([consumer])
   }
@@ -296,13 +296,13 @@ export class LocalConsumers {
    * Unblocks the deduplicated job that follows a job that was cancelled before delivery. Settling would normally do
    * that, but an undelivered job is never settled.
    */
-  #dropCancelled(held: HeldJob): void {
+  #dropCancelledJob(held: HeldJob): void {
     const { writer, clock } = this.#deps
     writer
       .write((jobStore) => jobStore.unblockSuccessor(held.token))
       .catch((error: unknown) => {
         log('%O', error)
-        if (!this.#isClosing) clock.after(retryDelayMs, () => this.#dropCancelled(held))
+        if (!this.#isClosing) clock.after(retryDelayMs, () => this.#dropCancelledJob(held))
       })
   }
 
@@ -336,10 +336,10 @@ export class LocalConsumers {
       consumer,
       isSlotReleased: false,
     }
-    this.#held.set(id, delivery)
+    this.#heldJobs.set(id, delivery)
     consumer.freeSlots--
     if (delivery.isQuarantined) {
-      this.#parked.add(delivery)
+      this.#parkedJobs.add(delivery)
       this.#quarantineSlot.acquire(delivery)
       this.#quarantineSlot.startTimeout(delivery)
     }
@@ -354,7 +354,7 @@ export class LocalConsumers {
    */
   checkCancelled(token?: string): void {
     for (const consumer of this.#consumers) consumer.isClaimStale = true
-    for (const { id, held, isSlotReleased } of this.#held.values()) {
+    for (const { id, held, isSlotReleased } of this.#heldJobs.values()) {
       if (isSlotReleased || (token !== undefined && held.token !== token) || this.#isHeld(held)) continue
       for (const listener of this.cancelListeners) listener({ id, token: held.token })
     }
@@ -375,7 +375,7 @@ export class LocalConsumers {
 
   /** Returns the job for a delivery, or undefined if the delivery has been settled. */
   getHeldJob({ id }: Delivery): HeldJob | undefined {
-    return this.#held.get(id)?.held
+    return this.#heldJobs.get(id)?.held
   }
 
   requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
@@ -385,14 +385,14 @@ export class LocalConsumers {
   }
 
   async park({ id }: Delivery): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
-    this.#parked.add(delivery)
+    this.#parkedJobs.add(delivery)
     await this.#deps.writer.write((jobStore) => jobStore.park(delivery.held))
   }
 
   async begin(given: Delivery): Promise<boolean> {
-    const delivery = this.#held.get(given.id)
+    const delivery = this.#heldJobs.get(given.id)
     if (delivery === undefined) return false
     const { service, held, hasPermit } = delivery
     const mayStart = await this.#deps.writer.write((jobStore) => {
@@ -400,7 +400,7 @@ export class LocalConsumers {
       return !paused.has(service) && (hasPermit || !limits.has(service)) && jobStore.unpark(held)
     })
     if (!mayStart) await this.requeue(given, 0, 'uncounted')
-    this.#parked.delete(delivery)
+    this.#parkedJobs.delete(delivery)
     this.#quarantineSlot.startTimeout(delivery)
     if (hasPermit) this.poll(service)
     return mayStart
@@ -408,7 +408,7 @@ export class LocalConsumers {
 
   async refund({ id }: Delivery): Promise<void> {
     const { writer, records } = this.#deps
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery?.hasPermit !== true) return
     const { service, consumer } = delivery
     delivery.hasPermit = false
@@ -421,7 +421,7 @@ export class LocalConsumers {
 
   /** Runs the write that settles a delivery, unless it is already settled. */
   settle({ id }: Delivery, settle: HeldJobOperation<void>): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return Promise.resolve()
     const { consumer, held } = delivery
     const settled = this.#deps.writer.write((jobStore, now, notices) => {
@@ -434,14 +434,14 @@ export class LocalConsumers {
     else if (!consumer.isStopped) void this.#claimJobs(consumer)
     return settled.then(
       () => {
-        this.#held.delete(id)
-        if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) {
+        this.#heldJobs.delete(id)
+        if ((this.#parkedJobs.size > 0 && this.#parkedJobs.delete(delivery)) || delivery.consumer !== consumer) {
           this.poll(held.service)
         }
         this.#quarantineSlot.release(delivery)
       },
       (error: unknown) => {
-        if (delivery.isSlotReleased && this.#held.has(id)) {
+        if (delivery.isSlotReleased && this.#heldJobs.has(id)) {
           delivery.isSlotReleased = false
           delivery.consumer.freeSlots--
         }

@@ -27,7 +27,7 @@ export interface LocalLocksDeps {
 export class LocalLocks {
   readonly #deps: LocalLocksDeps
   /** Callbacks that wake a waiting request so that it rechecks its lock. */
-  readonly #waiting = new Map<number, () => void>()
+  readonly #waitingRequests = new Map<number, () => void>()
   #lastId = 0
 
   constructor(deps: LocalLocksDeps) {
@@ -43,21 +43,21 @@ export class LocalLocks {
       return given
     })
     const release = (): Promise<void> => this.#release(name, requester, ticket)
-    const recheck = (): void => this.#waiting.get(requester.id)?.()
+    const recheck = (): void => this.#waitingRequests.get(requester.id)?.()
     signal.addEventListener('abort', recheck)
     try {
       for (;;) {
         const token = read(() => table.token(name, requester))
         if (token !== undefined) return { token, release }
         if (signal.aborted) break
-        await new Promise<void>((resolve) => this.#waiting.set(requester.id, resolve))
+        await new Promise<void>((resolve) => this.#waitingRequests.set(requester.id, resolve))
       }
     } catch (error) {
       void release()
       throw error
     } finally {
       signal.removeEventListener('abort', recheck)
-      this.#waiting.delete(requester.id)
+      this.#waitingRequests.delete(requester.id)
     }
     // Not awaited, because it retries for as long as the queue is unwritable.
     void release()
@@ -66,24 +66,25 @@ export class LocalLocks {
 
   /** Handles a `lock <process> <id>` notice. */
   handleNotice(process: string, id: string): void {
-    if (process === this.#deps.process) this.#waiting.get(Number(id))?.()
+    if (process === this.#deps.process) this.#waitingRequests.get(Number(id))?.()
   }
 
   /** Makes all waiting requests recheck their locks. Called when notices may have been missed. */
   recheck(): void {
-    for (const recheck of this.#waiting.values()) recheck()
+    for (const recheck of this.#waitingRequests.values()) recheck()
   }
 
   /** Hands off the locks of processes that are gone to the next waiters. Must run inside a transaction. */
   handOffOrphans(now: number, notices: Set<string>): void {
     const { table } = this.#deps
-    for (const name of table.orphans()) addNotice(notices, table.grantNext(name, now))
+    for (const name of table.findOrphanedLocks()) addNotice(notices, table.grantNext(name, now))
   }
 
   /** Hands off orphaned locks in a new transaction. A version without lock support may have removed their process. */
   async checkOrphans(): Promise<void> {
     const { table, read, write } = this.#deps
-    if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.handOffOrphans(now, notices))
+    if (read(() => table.findOrphanedLocks()).length > 0)
+      await write((_, now, notices) => this.handOffOrphans(now, notices))
   }
 
   /**

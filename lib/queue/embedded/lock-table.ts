@@ -7,7 +7,7 @@
 import { TelepathineError } from '../../common/errors.js'
 import { type Table, TypedTable } from './table.js'
 
-const version = 1
+const rowFormatVersion = 1
 
 /** Identifies one request for a lock. */
 export interface LockRequester {
@@ -29,7 +29,7 @@ export class LockTable {
    */
   request(name: string, { process, id }: LockRequester): number {
     // Throws if a later release holds the lock, because the entries may then have a different meaning.
-    this.#holder(name)
+    this.#getHolder(name)
     const ticket = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], ticket)
     this.#table.put(['turn', name, ticket], [process, id])
@@ -38,7 +38,7 @@ export class LockTable {
 
   /** Returns the lock's fencing token if this requester holds the lock. */
   token(name: string, { process, id }: LockRequester): number | undefined {
-    const holder = this.#holder(name)
+    const holder = this.#getHolder(name)
     return holder?.process === process && holder.id === id ? holder.token : undefined
   }
 
@@ -47,16 +47,16 @@ export class LockTable {
     this.#table.remove(['turn', name, ticket])
     const token = this.token(name, requester)
     if (token === undefined) return undefined
-    this.#free(name, token)
+    this.#freeLock(name, token)
     return this.grantNext(name, now)
   }
 
   /** Grants a lock to the next live requester if it is free or its holder is gone. Returns the new holder. */
   grantNext(name: string, now: number): LockRequester | undefined {
-    const holder = this.#holder(name)
+    const holder = this.#getHolder(name)
     if (holder !== undefined) {
       if (this.#isAlive(holder.process)) return undefined
-      this.#free(name, holder.token)
+      this.#freeLock(name, holder.token)
     }
     for (;;) {
       const [next] = this.#table.all(['turn', name], 1)
@@ -65,28 +65,28 @@ export class LockTable {
       this.#table.remove(next.key)
       if (!this.#isAlive(process)) continue
       const token = Math.max(now, (this.#table.get(['token']) ?? 0) + 1)
-      this.#table.put(['lock', name], [version, token, process, id])
+      this.#table.put(['lock', name], [rowFormatVersion, token, process, id])
       return { process, id }
     }
   }
 
   /** Returns the names of the locks held by processes that are gone. */
-  orphans(): string[] {
+  findOrphanedLocks(): string[] {
     const held = this.#table.all(['lock']).filter(({ value: [, , process] }) => !this.#isAlive(process))
     return held.map(({ key: [, name] }) => name)
   }
 
   /** Frees a lock and saves its fencing token, so that the next token is higher even if the clock was set back. */
-  #free(name: string, token: number): void {
+  #freeLock(name: string, token: number): void {
     this.#table.put(['token'], Math.max(token, this.#table.get(['token']) ?? 0))
     this.#table.remove(['lock', name])
   }
 
-  #holder(name: string): (LockRequester & { readonly token: number }) | undefined {
+  #getHolder(name: string): (LockRequester & { readonly token: number }) | undefined {
     const row = this.#table.get(['lock', name])
     if (row === undefined) return undefined
     const [rowVersion, token, process, id] = row
-    if (rowVersion === version) return { token, process, id }
+    if (rowVersion === rowFormatVersion) return { token, process, id }
     throw new TelepathineError('ERR_QUEUE', `a later release of telepathine holds the lock ${JSON.stringify(name)}`)
   }
 

@@ -2,7 +2,7 @@
 import type { EngineRecord, RecordChanges } from '../engine.js'
 import { type Row, type Table, TypedTable } from './table.js'
 
-const version = 1
+const rowFormatVersion = 1
 /**
  * The number of changes kept in the change log. A reader that falls behind by more than this must reread all records.
  */
@@ -51,11 +51,11 @@ export class RecordTable {
     this.#table.put(['records'], next)
     this.#table.put(['change', next % changeLogSize], [next, name])
     if (bytes === undefined) this.#table.remove(['record', name])
-    else this.#table.put(['record', name], [version, next, bytes])
+    else this.#table.put(['record', name], [rowFormatVersion, next, bytes])
     return next
   }
 }
 
 function parseRecordRow(name: string, [rowVersion, revision, bytes]: Row<'record'>): EngineRecord | undefined {
-  return rowVersion === version ? { name, revision, bytes } : undefined
+  return rowVersion === rowFormatVersion ? { name, revision, bytes } : undefined
 }

@@ -3,7 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { EngineValue } from '../engine.js'
 import { type Row, type Table, TypedTable } from './table.js'
 
-const version = 1
+const rowFormatVersion = 1
 
 export class ValueTable {
   readonly #table: TypedTable
@@ -14,19 +14,23 @@ export class ValueTable {
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored the value */
   get(group: string, key: string): EngineValue | undefined {
-    const row = this.#table.get(['value', encode(group), encode(key)])
+    const row = this.#table.get(['value', encodeKeyPart(group), encodeKeyPart(key)])
     return row && parseValueRow(row)
   }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored one of the values */
   all(group: string): Map<string, EngineValue> {
-    const entries = this.#table.all(['value', encode(group)])
-    return new Map(entries.map(({ key: [, , key], value }) => [decode(key), parseValueRow(value)]))
+    const entries = this.#table.all(['value', encodeKeyPart(group)])
+    return new Map(entries.map(({ key: [, , key], value }) => [decodeKeyPart(key), parseValueRow(value)]))
   }
 
   keys(group: string, after: string, limit: number): string[] {
-    const entries = this.#table.scan(['value', encode(group), encode(after)], ['value', encode(group)], limit + 1)
-    const keys = Array.from(entries, ({ key: [, , key] }) => decode(key))
+    const entries = this.#table.scan(
+      ['value', encodeKeyPart(group), encodeKeyPart(after)],
+      ['value', encodeKeyPart(group)],
+      limit + 1,
+    )
+    const keys = Array.from(entries, ({ key: [, , key] }) => decodeKeyPart(key))
     return keys.filter((key) => key !== after).slice(0, limit)
   }
 
@@ -35,7 +39,7 @@ export class ValueTable {
    * conflict.
    */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): number | undefined {
-    const tableKey: ['value', string, string] = ['value', encode(group), encode(key)]
+    const tableKey: ['value', string, string] = ['value', encodeKeyPart(group), encodeKeyPart(key)]
     const known = this.#table.get(tableKey)
     if ((known === undefined ? 0 : parseValueRow(known).revision) !== revision) return undefined
     if (bytes === undefined) {
@@ -44,13 +48,13 @@ export class ValueTable {
     }
     const next = (this.#table.get(['values']) ?? 0) + 1
     this.#table.put(['values'], next)
-    this.#table.put(tableKey, [version, next, bytes])
+    this.#table.put(tableKey, [rowFormatVersion, next, bytes])
     return next
   }
 }
 
 function parseValueRow([rowVersion, revision, bytes]: Row<'value'>): EngineValue {
-  if (rowVersion === version) return { revision, bytes }
+  if (rowVersion === rowFormatVersion) return { revision, bytes }
   throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
 }
 
@@ -59,10 +63,10 @@ function parseValueRow([rowVersion, revision, bytes]: Row<'value'>): EngineValue
  * at each NUL, and a range ends before U+10FFFF. The longest group and key take 1,025 of the 1,978 bytes allowed for a
  * table key.
  */
-function encode(text: string): string {
+function encodeKeyPart(text: string): string {
   return Buffer.from(text).toString('base64url')
 }
 
-function decode(part: string): string {
+function decodeKeyPart(part: string): string {
   return Buffer.from(part, 'base64url').toString()
 }

@@ -12,7 +12,7 @@ import type { JobDependencies, Readiness } from '../engine.js'
 import type { DependencyStatus } from '../dependencies.js'
 import type { TypedTable } from './table.js'
 
-const version = 1
+const rowFormatVersion = 1
 
 /** The wait state of a job with dependencies. Times are Unix time in ms. */
 export interface DependencyWait {
@@ -48,12 +48,12 @@ export class WaitTable {
 
   /** Returns a job's wait state, or undefined if the job has no dependencies or was stored by an earlier release. */
   get(token: string, seq: number): DependencyWait | undefined {
-    const wait = this.#get(token)
+    const wait = this.#readWait(token)
     return wait?.seq === seq ? wait : undefined
   }
 
   put(token: string, { seq, expiresAt, since, due, failed }: DependencyWait): void {
-    this.#table.put(['wait', token], [version, seq, expiresAt, since, due, failed])
+    this.#table.put(['wait', token], [rowFormatVersion, seq, expiresAt, since, due, failed])
     this.#isUsed = true
   }
 
@@ -75,7 +75,7 @@ export class WaitTable {
 
   /** Removes a job's wait state and the links to its dependencies. */
   remove(token: string): void {
-    if (this.#get(token) === undefined) return
+    if (this.#readWait(token) === undefined) return
     for (const dependency of this.#pendingDependencies(token)) this.#unlink(token, dependency)
     this.#table.remove(['wait', token])
   }
@@ -94,7 +94,7 @@ export class WaitTable {
       else if (status !== 'open') this.#applyOutcome(token, dependency, status !== 'failed')
       else if (readiness === 'ready') readiness = 'waits'
     }
-    const failed = this.#get(token)?.failed
+    const failed = this.#readWait(token)?.failed
     return failed ? { failed } : readiness
   }
 
@@ -115,7 +115,7 @@ export class WaitTable {
 
   #applyOutcome(token: string, dependency: string, succeeded: boolean): void {
     this.#unlink(token, dependency)
-    const wait = succeeded ? undefined : this.#get(token)
+    const wait = succeeded ? undefined : this.#readWait(token)
     if (wait?.failed === '') this.put(token, { ...wait, failed: dependency })
   }
 
@@ -124,11 +124,11 @@ export class WaitTable {
     this.#table.remove(['frees', dependency, token])
   }
 
-  #get(token: string): DependencyWait | undefined {
+  #readWait(token: string): DependencyWait | undefined {
     const row = this.#table.get(['wait', token])
     if (row === undefined) return undefined
     const [rowVersion, seq, expiresAt, since, due, failed] = row
-    return rowVersion === version ? { seq, expiresAt, since, due, failed } : undefined
+    return rowVersion === rowFormatVersion ? { seq, expiresAt, since, due, failed } : undefined
   }
 
   /** Returns the dependencies of a job that have no final outcome yet. */

@@ -47,7 +47,7 @@ export class Writer {
   readonly #notify: (notices: ReadonlySet<string>) => void
   #writes: PendingWrite[] = []
   #finalWrites: PendingWrite[] = []
-  #writing: Promise<void> | undefined
+  #writeLoop: Promise<void> | undefined
   /** The error that rejects new operations. Set once the writer is closed. */
   #closedError: TelepathineError | undefined
 
@@ -61,7 +61,7 @@ export class Writer {
   /** Rejects all subsequent operations. Resolves when the current transaction has finished. */
   async close(): Promise<void> {
     this.#closedError ??= new TelepathineError('ERR_QUEUE', 'the queue was closed')
-    await this.#writing
+    await this.#writeLoop
   }
 
   /**
@@ -70,15 +70,15 @@ export class Writer {
    * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` if the operation had no effect.
    */
   write<T>(operation: WriteOperation<T>): Promise<T> {
-    return this.#add(this.#writes, operation)
+    return this.#enqueueWrite(this.#writes, operation)
   }
 
   /** Like {@link Writer.write}, but runs the operation after all others in that transaction. */
   writeLast<T>(operation: WriteOperation<T>): Promise<T> {
-    return this.#add(this.#finalWrites, operation)
+    return this.#enqueueWrite(this.#finalWrites, operation)
   }
 
-  #add<T>(writes: PendingWrite[], operation: WriteOperation<T>): Promise<T> {
+  #enqueueWrite<T>(writes: PendingWrite[], operation: WriteOperation<T>): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       writes.push({
         operation,
@@ -87,7 +87,7 @@ export class Writer {
         hasThrown: false,
         result: undefined,
       })
-      this.#writing ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
+      this.#writeLoop ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
     })
   }
 
@@ -107,7 +107,7 @@ export class Writer {
       // Yield so that the callers that were just resumed can add their next operations to the next transaction.
       await new Promise<void>((resolve) => this.#transactions.soon(resolve))
     }
-    this.#writing = undefined
+    this.#writeLoop = undefined
   }
 
   /** Commits all operations together. If that fails, none of them takes effect, and the error is returned. */
@@ -118,7 +118,7 @@ export class Writer {
         const now = this.#transactions.wall()
         notices.clear()
         this.#jobStore.beginTransaction(now)
-        for (const operation of writes) run(operation, this.#jobStore, now, notices)
+        for (const operation of writes) runOperation(operation, this.#jobStore, now, notices)
         this.#jobStore.flush()
         for (const service of this.#jobStore.queuedJobNames) notices.add(`job ${service}`)
       })
@@ -132,7 +132,7 @@ export class Writer {
 }
 
 /** Runs an operation and captures any error, so that the other operations in the transaction can still succeed. */
-function run(pending: PendingWrite, jobStore: EmbeddedJobStore, now: number, notices: Set<string>): void {
+function runOperation(pending: PendingWrite, jobStore: EmbeddedJobStore, now: number, notices: Set<string>): void {
   try {
     pending.result = pending.operation(jobStore, now, notices)
     pending.hasThrown = false

@@ -40,16 +40,16 @@ interface PermitWaiter {
  * jobs that can start soon. These jobs queue for permits, which all processes take from one shared record.
  */
 export class StreamConsumer {
-  readonly rechecks = new RecheckThrottle()
+  readonly recheckThrottle = new RecheckThrottle()
   readonly #deps: StreamConsumerDeps
   readonly #puller: Puller
   readonly #rateLimiter = new RateLimiter()
   /** The jobs that are waiting for a rate limit permit, by delivery ID. */
   readonly #permitQueue = new Map<number, PermitWaiter>()
   /** The IDs of deliveries that have been received, but not yet passed to the dispatcher or requeued. */
-  readonly #pending = new Set<number>()
+  readonly #undeliveredIds = new Set<number>()
   /** The IDs of deliveries that have been passed to the dispatcher and are waiting for a slot. */
-  readonly #parked = new Set<number>()
+  readonly #parkedIds = new Set<number>()
   readonly #unwatch: () => void
   /** Jobs per second, or 0 while paused. */
   #perSecond: number
@@ -57,16 +57,16 @@ export class StreamConsumer {
    * The number of consecutive jobs that needed no permit, such as delayed ones. That many extra jobs are pulled to get
    * past them.
    */
-  #skipped = 0
+  #extraPullCount = 0
   /** Resolves once no pull request that was sent before the latest pause or lower rate limit is still in flight. */
   #pullsCancelled: Promise<void> = Promise.resolve()
-  #wake: (() => void) | undefined
-  #isProcessing = false
+  #interruptSleep: (() => void) | undefined
+  #isGrantingPermits = false
   #isStopped = false
 
   constructor(deps: StreamConsumerDeps, rules: JobControls, slots: number) {
     this.#deps = deps
-    this.#perSecond = this.#getRate(rules)
+    this.#perSecond = this.#getJobsPerSecond(rules)
     this.#puller = new Puller({ ...deps.pull, getLimit: () => this.#pullLimit() }, slots)
     this.#unwatch = deps.rules.watch((latest) => this.#applyControls(latest))
   }
@@ -81,13 +81,13 @@ export class StreamConsumer {
   }
 
   onReceived(id: number): void {
-    this.#pending.add(id)
+    this.#undeliveredIds.add(id)
   }
 
   /** Resolves when a job may start or must be requeued. Calls `park` if the job has to wait. */
   async admit(id: number, park: () => void): Promise<AdmissionResult> {
     await this.#deps.rules.current()
-    this.#skipped = 0
+    this.#extraPullCount = 0
     if (this.#perSecond === Infinity) return 'free'
     if (this.#isStopped || this.#permitQueue.size >= this.#maxPermitWaiters())
       return this.#pullsCancelled.then(() => 'back')
@@ -99,7 +99,7 @@ export class StreamConsumer {
 
   /** Called when a job is passed to the dispatcher. */
   onDelivered(id: number): void {
-    this.#pending.delete(id)
+    this.#undeliveredIds.delete(id)
     if (this.#perSecond !== Infinity) this.#puller.refill()
   }
 
@@ -108,17 +108,17 @@ export class StreamConsumer {
    * slots free up.
    */
   onParked(id: number): void {
-    this.#parked.add(id)
+    this.#parkedIds.add(id)
   }
 
   /** Called when a parked job starts. */
   onStarted(id: number): void {
-    if (this.#parked.delete(id)) this.#puller.refill()
+    if (this.#parkedIds.delete(id)) this.#puller.refill()
   }
 
   /** Whether the current pause state and rate limit still allow a parked job to start. */
   async mayStartParked(isPaced: boolean): Promise<boolean> {
-    const perSecond = this.#getRate(await this.#deps.rules.current())
+    const perSecond = this.#getJobsPerSecond(await this.#deps.rules.current())
     await this.#pullsCancelled
     return perSecond === Infinity || (perSecond > 0 && isPaced)
   }
@@ -128,11 +128,11 @@ export class StreamConsumer {
    * {@link StreamConsumer.admit}.
    */
   onReleased(id: number, reachedAdmission: boolean): void {
-    if (this.#pending.delete(id) && !reachedAdmission) this.#skipped++
-    this.#parked.delete(id)
+    if (this.#undeliveredIds.delete(id) && !reachedAdmission) this.#extraPullCount++
+    this.#parkedIds.delete(id)
     this.#permitQueue.get(id)?.admit('back')
     this.#permitQueue.delete(id)
-    this.#puller.release()
+    this.#puller.releaseSlot()
   }
 
   /** See {@link EngineControl.refund}. */
@@ -141,7 +141,7 @@ export class StreamConsumer {
     const rate = await records.get(rateRecordName(service))
     const lastStart = this.#rateLimiter.refund(getLastStart(rate))
     if (lastStart !== undefined) await records.replace(createRateRecord(service, rate, lastStart), [])
-    this.#wake?.()
+    this.#interruptSleep?.()
   }
 
   renew(): Promise<void> {
@@ -152,20 +152,20 @@ export class StreamConsumer {
     this.#isStopped = true
     this.#unwatch()
     this.#pullsCancelled = this.#puller.stop().then(() => this.#deps.flush())
-    this.#wake?.()
+    this.#interruptSleep?.()
     await this.#pullsCancelled
   }
 
-  #getRate({ paused, limits }: JobControls): number {
+  #getJobsPerSecond({ paused, limits }: JobControls): number {
     return paused.has(this.#deps.service) ? 0 : (limits.get(this.#deps.service) ?? Infinity)
   }
 
   #applyControls(rules: JobControls): void {
     const before = this.#perSecond
-    this.#perSecond = this.#getRate(rules)
+    this.#perSecond = this.#getJobsPerSecond(rules)
     if (this.#perSecond >= before) this.#puller.refill()
     else this.#pullsCancelled = this.#puller.cancelRequests(() => this.#deps.flush())
-    if (this.#perSecond !== before) this.#wake?.()
+    if (this.#perSecond !== before) this.#interruptSleep?.()
   }
 
   /** The maximum number of jobs that can wait for a permit in this consumer. */
@@ -178,30 +178,32 @@ export class StreamConsumer {
     // running.
     if (this.#deps.rules.cached === undefined) return 0
     if (this.#perSecond === Infinity) return Infinity
-    if (this.#perSecond === 0 || this.#parked.size > 0) return 0
-    return this.#maxPermitWaiters() + (this.#permitQueue.size > 0 ? 0 : this.#skipped) - this.#pending.size
+    if (this.#perSecond === 0 || this.#parkedIds.size > 0) return 0
+    return (
+      this.#maxPermitWaiters() + (this.#permitQueue.size > 0 ? 0 : this.#extraPullCount) - this.#undeliveredIds.size
+    )
   }
 
   // ---- waiting for rate limit permits
 
   async #processPermitQueue(): Promise<void> {
-    if (this.#isProcessing) return
-    this.#isProcessing = true
+    if (this.#isGrantingPermits) return
+    this.#isGrantingPermits = true
     while (this.#permitQueue.size > 0) {
       try {
         await this.#grantNextPermits()
       } catch (error) {
         log('%s: %O', this.#deps.service, error)
         if (this.#isStopped) this.#resolveWaiters(Infinity, 'back')
-        else await this.#sleep(retryDelayMs)
+        else await this.#parkAndSleep(retryDelayMs)
       }
     }
-    this.#isProcessing = false
+    this.#isGrantingPermits = false
   }
 
   async #grantNextPermits(): Promise<void> {
     const { rules, records, service } = this.#deps
-    const perSecond = this.#isStopped ? 0 : this.#getRate(await rules.current())
+    const perSecond = this.#isStopped ? 0 : this.#getJobsPerSecond(await rules.current())
     if (perSecond === 0) return this.#pullsCancelled.then(() => this.#resolveWaiters(Infinity, 'back'))
     if (perSecond === Infinity) return this.#resolveWaiters(Infinity, 'free')
     const rate = await records.get(rateRecordName(service))
@@ -212,13 +214,13 @@ export class StreamConsumer {
     if (first === undefined) return
     // A job that has waited longer asks earlier, so that no process loses every race for a permit.
     const earlyMs = Math.min((performance.now() - first.queuedAt) / 10, maxReserveAheadMs / 2)
-    if (dueAt - earlyMs > now) return this.#sleep(Math.min((dueAt - earlyMs - now) / 1.1 + 1, maxReserveAheadMs))
+    if (dueAt - earlyMs > now) return this.#parkAndSleep(Math.min((dueAt - earlyMs - now) / 1.1 + 1, maxReserveAheadMs))
     const startAt = Math.max(now, dueAt)
     const count = this.#rateLimiter.availablePermits(lastStart, perSecond, startAt, this.#permitQueue.size)
     const next = createRateRecord(service, rate, this.#rateLimiter.consumePermits(lastStart, perSecond, startAt, count))
-    if ((await records.replace(next, [])) === undefined) return this.#parkAll()
-    if (startAt > Date.now()) await this.#sleep(startAt - Date.now())
-    if (!this.#isStopped && this.#getRate(await rules.current()) > 0) this.#resolveWaiters(count, 'paced')
+    if ((await records.replace(next, [])) === undefined) return this.#parkPermitWaiters()
+    if (startAt > Date.now()) await this.#parkAndSleep(startAt - Date.now())
+    if (!this.#isStopped && this.#getJobsPerSecond(await rules.current()) > 0) this.#resolveWaiters(count, 'paced')
   }
 
   #resolveWaiters(count: number, admission: AdmissionResult): void {
@@ -228,7 +230,7 @@ export class StreamConsumer {
     }
   }
 
-  #parkAll(): void {
+  #parkPermitWaiters(): void {
     for (const waiter of this.#permitQueue.values()) {
       waiter.park?.()
       waiter.park = undefined
@@ -236,10 +238,10 @@ export class StreamConsumer {
   }
 
   /** Parks the waiting jobs and sleeps. Wakes early if the pause state or rate limit changes, or the consumer stops. */
-  #sleep(ms: number): Promise<void> {
-    this.#parkAll()
+  #parkAndSleep(ms: number): Promise<void> {
+    this.#parkPermitWaiters()
     const { promise, resolve } = deferred()
-    this.#wake = resolve
+    this.#interruptSleep = resolve
     return raceTimeout(refSystemTimers, ms, promise)
   }
 }

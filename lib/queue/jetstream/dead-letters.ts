@@ -11,7 +11,7 @@ export async function readDeadLetters(
   limit: number,
   { isNewestFirst = false }: PageOptions = {},
 ): Promise<Omit<DeadLetter, 'service'>[]> {
-  const next: NextMessage = (seq) => messages.next('dead', subject, seq)
+  const next: ReadNextMessage = (seq) => messages.next('dead', subject, seq)
   const letters: Omit<DeadLetter, 'service'>[] = []
   const found = isNewestFirst ? scanBackward(next, 1, await messages.lastSequence('dead')) : scanForward(next)
   for await (const message of found) {
@@ -23,9 +23,9 @@ export async function readDeadLetters(
   return letters
 }
 
-type NextMessage = (seq: number) => Promise<StoredMsg | undefined>
+type ReadNextMessage = (seq: number) => Promise<StoredMsg | undefined>
 
-async function* scanForward(next: NextMessage): AsyncGenerator<StoredMsg> {
+async function* scanForward(next: ReadNextMessage): AsyncGenerator<StoredMsg> {
   for (let message = await next(1); message !== undefined; message = await next(message.seq + 1)) yield message
 }
 
@@ -33,7 +33,7 @@ async function* scanForward(next: NextMessage): AsyncGenerator<StoredMsg> {
  * Yields messages in reverse order. The server can only search forward, so this bisects the range, which costs about
  * two requests per message.
  */
-async function* scanBackward(next: NextMessage, low: number, high: number): AsyncGenerator<StoredMsg> {
+async function* scanBackward(next: ReadNextMessage, low: number, high: number): AsyncGenerator<StoredMsg> {
   const first = low > high ? undefined : await next(low)
   if (first === undefined || first.seq > high) return
   const middle = Math.floor((first.seq + high) / 2)

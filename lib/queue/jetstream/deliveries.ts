@@ -92,27 +92,29 @@ export class StreamDeliveries {
   readonly possibleRedeliveries = new PossibleRedeliveries()
   readonly cancelListeners = new Set<CancelListener>()
   readonly #deps: StreamDeliveriesDeps
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #consumers = new Set<StreamConsumer>()
   /** The most recently cancelled jobs, keyed by token and sequence number. */
-  readonly #cancelled = new Map<string, true>()
-  readonly #held = new Map<number, StreamDelivery>()
-  readonly #stopExtending = every(refSystemTimers, ackWaitMs / extensionsPerAckWait, () => this.#extendAckDeadlines())
+  readonly #recentCancellations = new Map<string, true>()
+  readonly #heldJobs = new Map<number, StreamDelivery>()
+  readonly #stopExtendingDeadlines = every(refSystemTimers, ackWaitMs / extensionsPerAckWait, () =>
+    this.#extendAckDeadlines(),
+  )
   #lastId = 0
 
   constructor(deps: StreamDeliveriesDeps) {
     const { nc, messages } = deps
     this.#deps = deps
-    this.#messages = messages
+    this.#streamClient = messages
     nc.subscribe(messages.subject('cancelled'), { callback: (_, notice) => this.#onCancelled(notice.string()) })
   }
 
   async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const name = await this.#deps.streams.consumer(service)
-    const where = `${this.#messages.stream('jobs')}.${name}`
+    const where = `${this.#streamClient.streamName('jobs')}.${name}`
     const rules = await this.#deps.rules.current()
     // Jobs still held by a stopped consumer count against this one's concurrency.
-    const running = [...this.#held.values()].filter(
+    const running = [...this.#heldJobs.values()].filter(
       (held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped,
     )
     const consumer: StreamConsumer = new StreamConsumer(
@@ -132,7 +134,7 @@ export class StreamDeliveries {
         // Older servers miscount the deliveries of a requeued job if they find only cancelled pull requests. Requesting
         // the consumer's info makes the server discard those requests.
         flush: async () => {
-          if (!this.#messages.isClosed)
+          if (!this.#streamClient.isClosed)
             await settledWithin(refSystemTimers, requestTimeoutMs, [
               this.#deps.nc.request(`$JS.API.CONSUMER.INFO.${where}`),
             ])
@@ -152,50 +154,51 @@ export class StreamDeliveries {
   }
 
   async isCurrent({ id }: Delivery): Promise<boolean> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return false
     if ((await this.#isInStream(delivery)) && !delivery.isCancelled) return true
-    this.#settle(delivery)
+    this.#removeJob(delivery)
     return false
   }
 
   async finish({ id }: Delivery, outcome: Uint8Array): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { token } = delivery
-    if (!(await this.#isSettled(delivery))) await this.#messages.publish(['outcome', token], outcome, {}, onlyIfFirst)
+    if (!(await this.#isSettled(delivery)))
+      await this.#streamClient.publish(['outcome', token], outcome, {}, onlyIfFirst)
     if (!isSuccess(outcome)) await this.#deps.waits.propagateFailure(delivery)
-    this.#settle(delivery)
+    this.#removeJob(delivery)
   }
 
   async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
-    if (delivery.isCancelled) return this.#settle(delivery)
+    if (delivery.isCancelled) return this.#removeJob(delivery)
     delivery.isRequeuing = true
     if (counting === 'counted') delivery.lastFailedAttempt = delivery.attempt
     // Save separate counts, because the server counts every delivery as an attempt, and may lose its count if it is
     // killed.
     await this.#saveRequeueCounts(delivery, { isParked: counting === 'uncounted' })
-    this.#acknowledge(delivery, `-NAK {"delay":${msToNanos(delayMs)}}`)
+    this.#sendAckOrNak(delivery, `-NAK {"delay":${msToNanos(delayMs)}}`)
     // If the NAK is lost, the server redelivers the job after `ackWaitMs`.
     await settledWithin(refSystemTimers, requestTimeoutMs, [this.#deps.nc.flush()])
   }
 
   async bury({ id }: Delivery, outcome: Uint8Array): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { token } = delivery
     const isFinal = async (): Promise<boolean> =>
-      (await this.#messages.last('outcomes', 'outcome', token)) !== undefined
+      (await this.#streamClient.last('outcomes', 'outcome', token)) !== undefined
     if (!(await this.#isSettled(delivery)) && !(await isFinal())) {
       const subject = ['dead', encodeName(delivery.service), delivery.token]
       const headers = { Job: String(delivery.sequence) }
-      const sequence = await this.#messages.publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
+      const sequence = await this.#streamClient.publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
       // The job may have been cancelled in the meantime.
-      if (await isFinal()) await this.#messages.remove('dead', sequence)
+      if (await isFinal()) await this.#streamClient.remove('dead', sequence)
     }
-    this.#settle(delivery)
+    this.#removeJob(delivery)
   }
 
   /** Called when the connection is lost. The server may redeliver this process's jobs to other processes. */
@@ -203,7 +206,7 @@ export class StreamDeliveries {
     // Jobs that arrive from now on must wait until it is known which jobs predate the server's last start.
     this.possibleRedeliveries.onDisconnect()
     // The dispatcher doesn't know about undelivered jobs, so it wouldn't report holding them.
-    for (const delivery of this.#held.values()) delivery.isPossibleRedelivery ||= delivery.stage !== 'delivered'
+    for (const delivery of this.#heldJobs.values()) delivery.isPossibleRedelivery ||= delivery.stage !== 'delivered'
   }
 
   onReconnect(): void {
@@ -213,10 +216,10 @@ export class StreamDeliveries {
 
   /** Stops all consumers and requeues all held jobs. */
   async close(): Promise<void> {
-    this.#stopExtending()
+    this.#stopExtendingDeadlines()
     await Promise.all([...this.#consumers].map((consumer) => consumer.stop()))
-    for (const { id, reply } of this.#held.values()) {
-      this.#messages.send(reply, '-NAK')
+    for (const { id, reply } of this.#heldJobs.values()) {
+      this.#streamClient.send(reply, '-NAK')
       this.#deps.leases.delete(id)
     }
   }
@@ -251,18 +254,18 @@ export class StreamDeliveries {
       hasPermit: false,
       readiness: undefined,
       isParked: false,
-      isCancelled: this.#cancelled.size > 0 && this.#cancelled.has(`${token} ${sequence}`),
+      isCancelled: this.#recentCancellations.size > 0 && this.#recentCancellations.has(`${token} ${sequence}`),
       uncountedRequeues: 0,
       lastFailedAttempt: 0,
       countsSaved: undefined,
       isRequeuing: false,
       receivedAt: performance.now(),
     }
-    this.#held.set(id, delivery)
+    this.#heldJobs.set(id, delivery)
     consumer.onReceived(id)
-    this.#deps.leases.add(id, reply, this.#held.size)
+    this.#deps.leases.add(id, reply, this.#heldJobs.size)
     const examine = (): Promise<void> =>
-      this.#held.has(id) && !this.#messages.isClosed
+      this.#heldJobs.has(id) && !this.#streamClient.isClosed
         ? this.#deliverIfReady(delivery, headers, deliver)
         : Promise.resolve()
     await retry(examine, {
@@ -289,11 +292,11 @@ export class StreamDeliveries {
     const mayBeDone = headers.Keyed === '1' || headers.Revived !== undefined
     if (mayBeDone && (await this.#deps.outcome(token)) !== undefined) {
       await this.#deps.waits.propagateFailure(delivery)
-      return this.#settle(delivery)
+      return this.#removeJob(delivery)
     }
     if (headers.Waits !== undefined && (await this.#requeueIfBlocked(delivery, Number(headers.Waits)))) return
     if (!consumer.isUnrestricted && !delivery.isCancelled && !(await this.#awaitAdmission(delivery))) return
-    if (delivery.isCancelled) return this.#settle(delivery)
+    if (delivery.isCancelled) return this.#removeJob(delivery)
     const attempt = computeAttempt(delivery.deliveryCount, delivery.uncountedRequeues, delivery.lastFailedAttempt)
     delivery.attempt = attempt
     delivery.stage = 'delivered'
@@ -346,17 +349,17 @@ export class StreamDeliveries {
     delivery.hasPermit = admission === 'paced'
     if (admission === 'back') await this.requeue(delivery, 0, 'uncounted')
     else if (delivery.isParked) await this.#saveRequeueCounts(delivery, { isParked: false })
-    return admission !== 'back' && this.#held.has(delivery.id)
+    return admission !== 'back' && this.#heldJobs.has(delivery.id)
   }
 
   async park({ id }: Delivery): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     delivery?.consumer.onParked(id)
     if (delivery !== undefined) await this.#saveRequeueCounts(delivery, { isParked: true })
   }
 
   async begin({ id }: Delivery): Promise<boolean> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return false
     const isAllowed = (await delivery.consumer.mayStartParked(delivery.hasPermit)) && !delivery.isRequeuing
     if (isAllowed) await this.#saveRequeueCounts(delivery, { isParked: false })
@@ -367,14 +370,14 @@ export class StreamDeliveries {
   }
 
   async refund({ id }: Delivery): Promise<void> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery?.hasPermit !== true) return
     delivery.hasPermit = false
     await delivery.consumer.refund()
   }
 
   async readiness({ id }: Delivery, { tokens }: JobDependencies): Promise<Readiness> {
-    const delivery = this.#held.get(id)
+    const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return 'waits'
     const since = performance.now()
     // The dependencies haven't been linked yet if the job was revived or was stored by an earlier release.
@@ -388,12 +391,12 @@ export class StreamDeliveries {
 
   /** @param notice the job's token and sequence number, separated by a space */
   #onCancelled(notice: string): void {
-    dropOldest(this.#cancelled.set(notice, true), maxRememberedCancellations)
+    dropOldest(this.#recentCancellations.set(notice, true), maxRememberedCancellations)
     const [token, sequence] = notice.split(' ')
-    for (const delivery of this.#held.values()) {
+    for (const delivery of this.#heldJobs.values()) {
       if (delivery.token !== token || delivery.sequence !== Number(sequence)) continue
       delivery.isCancelled = true
-      if (delivery.stage === 'passing') this.#settle(delivery)
+      if (delivery.stage === 'passing') this.#removeJob(delivery)
       if (delivery.stage !== 'delivered') continue
       for (const listener of this.cancelListeners) listener({ id: delivery.id, token: delivery.token })
     }
@@ -404,13 +407,13 @@ export class StreamDeliveries {
    * job's outcome.
    */
   async #completeRevival(token: string, letterSequence: number): Promise<void> {
-    const letter = await this.#messages.last('dead', 'dead', '*', token)
-    if (letter?.seq === letterSequence) await this.#messages.remove('dead', letterSequence)
+    const letter = await this.#streamClient.last('dead', 'dead', '*', token)
+    if (letter?.seq === letterSequence) await this.#streamClient.remove('dead', letterSequence)
   }
 
   /** Whether the stream still has this job, which means that no process has acknowledged it. */
   async #isInStream({ service, token, sequence }: StreamDelivery): Promise<boolean> {
-    const last = await this.#messages.last('jobs', 'job', encodeName(service), token)
+    const last = await this.#streamClient.last('jobs', 'job', encodeName(service), token)
     return last?.seq === sequence
   }
 
@@ -425,14 +428,14 @@ export class StreamDeliveries {
   }
 
   /** Removes a job from the stream. */
-  #settle(delivery: StreamDelivery): void {
-    this.#acknowledge(delivery, ackPayload)
+  #removeJob(delivery: StreamDelivery): void {
+    this.#sendAckOrNak(delivery, ackPayload)
     void delivery.countsSaved?.then(() => this.purgeRequeueCounts(delivery.sequence))
   }
 
-  #acknowledge({ id, reply, consumer, stage }: StreamDelivery, how: string | Uint8Array): void {
-    this.#messages.send(reply, how)
-    if (!this.#held.delete(id)) return
+  #sendAckOrNak({ id, reply, consumer, stage }: StreamDelivery, how: string | Uint8Array): void {
+    this.#streamClient.send(reply, how)
+    if (!this.#heldJobs.delete(id)) return
     this.#deps.leases.delete(id)
     consumer.onReleased(id, stage !== 'examined')
   }
@@ -444,7 +447,7 @@ export class StreamDeliveries {
   async #saveRequeueCounts(delivery: StreamDelivery, { isParked }: { readonly isParked: boolean }): Promise<void> {
     const { sequence, uncountedRequeues, lastFailedAttempt, countsSaved } = delivery
     const bytes = Buffer.from(`${uncountedRequeues + (isParked ? 1 : 0)} ${lastFailedAttempt}`)
-    const store = (): Promise<number> => this.#messages.publish(['hops', String(sequence)], bytes)
+    const store = (): Promise<number> => this.#streamClient.publish(['hops', String(sequence)], bytes)
     const stored = countsSaved === undefined ? store() : countsSaved.then(store)
     delivery.countsSaved = stored.catch(() => undefined)
     // If the write fails, the stored state is unknown, so assume that the job is parked.
@@ -454,19 +457,19 @@ export class StreamDeliveries {
   }
 
   purgeRequeueCounts(sequence: number): void {
-    const filter = this.#messages.subject('hops', String(sequence))
-    this.#messages.purge('hops', filter).catch((error: unknown) => log('%s: %O', filter, error))
+    const filter = this.#streamClient.subject('hops', String(sequence))
+    this.#streamClient.purge('hops', filter).catch((error: unknown) => log('%s: %O', filter, error))
   }
 
   async #loadRequeueCounts(delivery: StreamDelivery): Promise<void> {
-    const stored = await this.#messages.last('hops', 'hops', String(delivery.sequence))
+    const stored = await this.#streamClient.last('hops', 'hops', String(delivery.sequence))
     if (stored === undefined) return
     const [uncountedRequeues = 0, lastFailedAttempt = 0] = new TextDecoder().decode(stored.data).split(' ').map(Number)
     Object.assign(delivery, { uncountedRequeues, lastFailedAttempt, countsSaved: Promise.resolve() })
   }
 
   #extendAckDeadlines(): void {
-    for (const { reply } of this.#held.values()) this.#messages.send(reply, '+WPI')
+    for (const { reply } of this.#heldJobs.values()) this.#streamClient.send(reply, '+WPI')
   }
 }
 
@@ -481,7 +484,7 @@ function parseJobHeaders(headers: MsgHdrs | undefined): JobHeaders {
 
 /** The delay before a waiting job is rechecked, after a check that started at `since`. */
 function nextRecheckDelayMs({ consumer, storedAt }: StreamDelivery, since: number): number {
-  return Math.max(recheckDelayMs(Date.now() - storedAt), consumer.rechecks.reserve(since, performance.now()))
+  return Math.max(recheckDelayMs(Date.now() - storedAt), consumer.recheckThrottle.reserve(since, performance.now()))
 }
 
 /** Extracts the delivery metadata that the server encodes in the reply subject. */

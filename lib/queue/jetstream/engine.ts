@@ -158,50 +158,50 @@ export class JetStreamEngine implements Engine {
   readonly records: EngineRecords
   readonly values: EngineValues
   readonly control: EngineControl = {
-    has: (token) => this.#has(token),
+    has: (token) => this.#hasJobOrOutcome(token),
     cancel: (token, outcome) => this.#cancel(token, outcome),
     onCancel: (listener) => {
       this.#deliveries.cancelListeners.add(listener)
       return () => void this.#deliveries.cancelListeners.delete(listener)
     },
-    rules: () => this.#rules.read(),
-    setRule: (service, change) => this.#rules.set(service, change),
+    rules: () => this.#jobControls.read(),
+    setRule: (service, change) => this.#jobControls.set(service, change),
     park: (delivery) => this.#deliveries.park(delivery),
     begin: (delivery) => this.#deliveries.begin(delivery),
     refund: (delivery) => this.#deliveries.refund(delivery),
     readiness: (delivery, after) => this.#deliveries.readiness(delivery, after),
   }
   readonly #nc: NatsConnection
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #streams: Streams
   readonly #leases: Leases
   readonly #staleJobs: StaleJobCleaner
-  readonly #rules: StreamJobControls
-  readonly #waits: StreamWaits
+  readonly #jobControls: StreamJobControls
+  readonly #dependencyWaits: StreamWaits
   readonly #deliveries: StreamDeliveries
-  readonly #watches = new Set<OutcomeListener>()
+  readonly #outcomeListeners = new Set<OutcomeListener>()
   #isClosed = false
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, { name, keepMs }: EngineSettings) {
     this.#nc = nc
-    this.#messages = new StreamClient(nc, jsm, newHeaders, name)
-    this.#streams = new Streams(nc, jsm, this.#messages, keepMs)
-    this.#leases = new Leases(nc, this.#messages)
-    this.#staleJobs = new StaleJobCleaner(this.#messages, this.#streams)
-    this.locks = new StreamLocks(nc, this.#messages, this.#streams)
-    this.records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
-    this.values = new StreamValues(this.#messages, this.#streams)
-    this.#rules = new StreamJobControls(nc, this.#messages, this.records)
+    this.#streamClient = new StreamClient(nc, jsm, newHeaders, name)
+    this.#streams = new Streams(nc, jsm, this.#streamClient, keepMs)
+    this.#leases = new Leases(nc, this.#streamClient)
+    this.#staleJobs = new StaleJobCleaner(this.#streamClient, this.#streams)
+    this.locks = new StreamLocks(nc, this.#streamClient, this.#streams)
+    this.records = new StreamRecords(this.#streamClient, this.#streams, (job) => this.add(job))
+    this.values = new StreamValues(this.#streamClient, this.#streams)
+    this.#jobControls = new StreamJobControls(nc, this.#streamClient, this.records)
     const isUnfinished = async (token: string): Promise<boolean> => (await this.#findUnfinished(token)) !== undefined
-    this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isUnfinished })
+    this.#dependencyWaits = new StreamWaits({ messages: this.#streamClient, streams: this.#streams, isUnfinished })
     this.#deliveries = new StreamDeliveries({
       nc,
-      messages: this.#messages,
+      messages: this.#streamClient,
       streams: this.#streams,
       leases: this.#leases,
-      rules: this.#rules,
+      rules: this.#jobControls,
       records: this.records,
-      waits: this.#waits,
+      waits: this.#dependencyWaits,
       outcome: (token) => this.outcome(token),
     })
     void this.#watchConnection()
@@ -227,8 +227,8 @@ export class JetStreamEngine implements Engine {
   async add(job: NewJob): Promise<AddResult> {
     const { token, service, bytes, isKeyed, after } = job
     await this.#streams.consumer(service)
-    const isLinked = after !== undefined && !(isKeyed && (await this.#has(token)))
-    const unknown = isLinked ? await this.#waits.link({ token, bytes }, after.tokens) : undefined
+    const isLinked = after !== undefined && !(isKeyed && (await this.#hasJobOrOutcome(token)))
+    const unknown = isLinked ? await this.#dependencyWaits.link({ token, bytes }, after.tokens) : undefined
     const result = await this.#publishJob(job)
     return unknown === undefined ? result : { unknown }
   }
@@ -241,7 +241,7 @@ export class JetStreamEngine implements Engine {
     }
     const subject = ['job', encodeName(service), token]
     if (!isKeyed) {
-      await this.#messages.publish(subject, bytes, headers, { id: token })
+      await this.#streamClient.publish(subject, bytes, headers, { id: token })
       return 'stored'
     }
     let staleJob: StoredMessage | undefined
@@ -249,11 +249,13 @@ export class JetStreamEngine implements Engine {
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === maxPublishAttempts)
         throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
-      if ((await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: staleJob?.seq ?? 0 })) > 0) {
-        if (staleJob !== undefined) await this.#messages.remove('jobs', staleJob.seq)
+      if (
+        (await this.#streamClient.publish(subject, bytes, headers, { lastSubjectSequence: staleJob?.seq ?? 0 })) > 0
+      ) {
+        if (staleJob !== undefined) await this.#streamClient.remove('jobs', staleJob.seq)
         return 'stored'
       }
-      staleJob = await this.#messages.last('jobs', ...subject)
+      staleJob = await this.#streamClient.last('jobs', ...subject)
       if (staleJob !== undefined && !(await this.#staleJobs.isAcknowledged(staleJob))) break
     }
     return 'known'
@@ -281,13 +283,13 @@ export class JetStreamEngine implements Engine {
 
   async outcome(token: string): Promise<Uint8Array | undefined> {
     const [known, letter] = await Promise.all([
-      this.#finalOutcome(token),
-      this.#messages.last('dead', 'dead', '*', token),
+      this.#getFinalOutcome(token),
+      this.#streamClient.last('dead', 'dead', '*', token),
     ])
     return known === undefined ? letter && decodeDeadLetter(letter.data)?.outcome : known.data
   }
 
-  async #has(token: string): Promise<boolean> {
+  async #hasJobOrOutcome(token: string): Promise<boolean> {
     // The job is read first. Its outcome is stored before the job is removed, so this order cannot miss both.
     return (await this.#findUnfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
   }
@@ -295,12 +297,12 @@ export class JetStreamEngine implements Engine {
   watch(token: string, listener: OutcomeListener): Promise<() => void> {
     // The server may deliver a message to subscribers before storing it. Streams republish outcomes only after storing
     // them, so any outcome that the lookup below misses arrives on this subscription later.
-    const subscription = this.#nc.subscribe(this.#messages.subject('told', token, '*'), {
+    const subscription = this.#nc.subscribe(this.#streamClient.subject('told', token, '*'), {
       callback: (_, { data, subject }) => {
         // A dead letter's subject ends with its encoded job name, which is never `done`.
         if (subject.endsWith('.done')) return listener(data)
         // A final outcome takes precedence over the dead letter, because a cancellation may have come first.
-        this.#finalOutcome(token).then(
+        this.#getFinalOutcome(token).then(
           (known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome),
           () => {
             listener()
@@ -308,9 +310,9 @@ export class JetStreamEngine implements Engine {
         )
       },
     })
-    this.#watches.add(listener)
+    this.#outcomeListeners.add(listener)
     const end = (): void => {
-      this.#watches.delete(listener)
+      this.#outcomeListeners.delete(listener)
       subscription.unsubscribe()
     }
     return startWatch(end, this.outcome(token), listener)
@@ -319,8 +321,8 @@ export class JetStreamEngine implements Engine {
   async find(token: string): Promise<FoundJob | undefined> {
     // A job's new state is stored before its previous one is removed, so reading in this order can't miss it.
     const job = await this.#findUnfinished(token)
-    const buried = await this.#messages.last('dead', 'dead', '*', token)
-    const final = await this.#finalOutcome(token)
+    const buried = await this.#streamClient.last('dead', 'dead', '*', token)
+    const final = await this.#getFinalOutcome(token)
     if (final !== undefined) return { token, state: 'finished', dueAt: undefined, outcome: final.data }
     const message = buried ?? job
     if (message === undefined) return undefined
@@ -331,53 +333,56 @@ export class JetStreamEngine implements Engine {
   }
 
   async dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]> {
-    const subject = this.#messages.subject('dead', encodeName(service), '*')
-    return (await readDeadLetters(this.#messages, subject, limit, options)).map((letter) => ({ ...letter, service }))
+    const subject = this.#streamClient.subject('dead', encodeName(service), '*')
+    return (await readDeadLetters(this.#streamClient, subject, limit, options)).map((letter) => ({
+      ...letter,
+      service,
+    }))
   }
 
   async revive(token: string): Promise<boolean> {
-    const message = await this.#messages.last('dead', 'dead', '*', token)
+    const message = await this.#streamClient.last('dead', 'dead', '*', token)
     const letter = message && decodeDeadLetter(message.data)
     if (message === undefined || letter === undefined) return false
     const service = message.subject.split('.').at(-2) as string
     const subject = ['job', service, token]
-    const [copy, known] = await Promise.all([this.#messages.last('jobs', ...subject), this.#finalOutcome(token)])
+    const [copy, known] = await Promise.all([this.#streamClient.last('jobs', ...subject), this.#getFinalOutcome(token)])
     // The job was cancelled or discarded by a process that exited before removing the dead letter.
-    if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
+    if (known?.headers.has('Final')) return this.#streamClient.remove('dead', message.seq).then(() => false)
     // If its acknowledgment was lost, the failed job is still in the stream. It has no attempts left, so remove it.
     const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
-    if (isBuried) await this.#messages.remove('jobs', copy.seq)
+    if (isBuried) await this.#streamClient.remove('jobs', copy.seq)
     // Remove the old outcome, or a possible redelivery of the revived job would be treated as finished.
-    if (known !== undefined) await this.#messages.remove('outcomes', known.seq)
-    await this.#messages.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
+    if (known !== undefined) await this.#streamClient.remove('outcomes', known.seq)
+    await this.#streamClient.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
     // This removes nothing if the job has failed again in the meantime, because that replaced the dead letter.
-    await this.#messages.remove('dead', message.seq)
+    await this.#streamClient.remove('dead', message.seq)
     return true
   }
 
   async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
-    const letter = await this.#messages.last('dead', 'dead', '*', token)
+    const letter = await this.#streamClient.last('dead', 'dead', '*', token)
     if (letter === undefined) return { kind: 'missing' }
-    await this.#messages.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
-    await this.#waits.propagateFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
-    return { kind: (await this.#messages.remove('dead', letter.seq)) ? 'discarded' : 'missing' }
+    await this.#streamClient.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
+    await this.#dependencyWaits.propagateFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
+    return { kind: (await this.#streamClient.remove('dead', letter.seq)) ? 'discarded' : 'missing' }
   }
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
     const job = await this.#findUnfinished(token)
     if (job === undefined) return undefined
     const isUnfinished = (await this.outcome(token)) === undefined
-    if (isUnfinished) await this.#messages.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
+    if (isUnfinished) await this.#streamClient.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
     // The first outcome wins. It may come from an earlier attempt of this call that failed before the steps below.
-    const known = await this.#finalOutcome(token)
+    const known = await this.#getFinalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
-    this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
-    await this.#waits.propagateFailure({ token, bytes: job.data })
-    await this.#messages.remove('jobs', job.seq)
+    this.#streamClient.send(this.#streamClient.subject('cancelled'), `${token} ${job.seq}`)
+    await this.#dependencyWaits.propagateFailure({ token, bytes: job.data })
+    await this.#streamClient.remove('jobs', job.seq)
     this.#deliveries.purgeRequeueCounts(job.seq)
     // The job's worker may have made it a dead letter just before the cancellation.
-    const letter = await this.#messages.last('dead', 'dead', '*', token)
-    if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
+    const letter = await this.#streamClient.last('dead', 'dead', '*', token)
+    if (letter !== undefined) await this.#streamClient.remove('dead', letter.seq)
     return isUnfinished ? job.data : undefined
   }
 
@@ -388,7 +393,8 @@ export class JetStreamEngine implements Engine {
     ])
     const counted = new Map(counters.map((counter) => [counter.name, counter]))
     // A server that was killed may still count finished jobs as running, even though they are no longer in the stream.
-    const maxHeld = (await this.#messages.count('jobs')) - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
+    const maxHeld =
+      (await this.#streamClient.count('jobs')) - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
     return Promise.all(
       jobs.map(async ({ name, config, num_pending: waiting, num_ack_pending: held }) => {
         const running = Math.max(0, Math.min(held, maxHeld))
@@ -404,7 +410,7 @@ export class JetStreamEngine implements Engine {
     // Write the first chunk last, so that its existence proves that all of the others exist.
     for (let at = count - 1; at >= 0; at--) {
       const chunk = bytes.subarray(at * chunkBytes, (at + 1) * chunkBytes)
-      await this.#messages.publish([expires ? 'fading' : 'blob', id, String(at)], chunk, { Count: String(count) })
+      await this.#streamClient.publish([expires ? 'fading' : 'blob', id, String(at)], chunk, { Count: String(count) })
     }
   }
 
@@ -415,7 +421,7 @@ export class JetStreamEngine implements Engine {
     ] as const) {
       const chunks: Uint8Array[] = []
       for (let at = 0, count = 1; at < count; at++) {
-        const chunk = await this.#messages.last(stream, kind, id, String(at))
+        const chunk = await this.#streamClient.last(stream, kind, id, String(at))
         if (chunk === undefined) break
         count = Number(chunk.headers.get('Count'))
         chunks.push(chunk.data)
@@ -426,7 +432,7 @@ export class JetStreamEngine implements Engine {
   }
 
   async dropBlob(id: string): Promise<void> {
-    await this.#messages.purge('blobs', this.#messages.subject('blob', id, '*'))
+    await this.#streamClient.purge('blobs', this.#streamClient.subject('blob', id, '*'))
   }
 
   lost(peer: string): void {
@@ -435,24 +441,24 @@ export class JetStreamEngine implements Engine {
 
   async close(): Promise<void> {
     if (this.#isClosed) return
-    this.#isClosed = this.#messages.isClosed = true
-    this.#rules.close()
+    this.#isClosed = this.#streamClient.isClosed = true
+    this.#jobControls.close()
     await this.#deliveries.close()
     this.#leases.close()
     await settledWithin(refSystemTimers, requestTimeoutMs, [this.#nc.drain()])
     await this.#nc.close()
-    this.#messages.close()
+    this.#streamClient.close()
   }
 
   // ---- the server
 
-  #finalOutcome(token: string): Promise<StoredMessage | undefined> {
-    return this.#messages.last('outcomes', 'outcome', token)
+  #getFinalOutcome(token: string): Promise<StoredMessage | undefined> {
+    return this.#streamClient.last('outcomes', 'outcome', token)
   }
 
   /** Looks up a job that is waiting or running. */
   async #findUnfinished(token: string): Promise<StoredMessage | undefined> {
-    const job = await this.#messages.last('jobs', 'job', '*', token)
+    const job = await this.#streamClient.last('jobs', 'job', '*', token)
     return job === undefined || (await this.#staleJobs.isAcknowledged(job)) ? undefined : job
   }
 
@@ -470,13 +476,13 @@ export class JetStreamEngine implements Engine {
   async #watchConnection(): Promise<void> {
     for await (const { type } of this.#nc.status()) {
       if (type === 'disconnect') this.#deliveries.onDisconnect()
-      if (type === 'disconnect' || type === 'reconnect') this.#rules.invalidate()
+      if (type === 'disconnect' || type === 'reconnect') this.#jobControls.invalidate()
       if (type !== 'reconnect') continue
       this.#streams.clearConsumerCache()
       void this.#onConnect().then(() => this.#leases.republish())
       this.#deliveries.onReconnect()
       // Outcomes may have been published while the connection was down.
-      for (const listener of this.#watches) listener()
+      for (const listener of this.#outcomeListeners) listener()
     }
   }
 }

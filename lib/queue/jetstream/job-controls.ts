@@ -25,18 +25,18 @@ export class StreamJobControls {
   /** The cached pause states and rate limits, or undefined while they may be outdated. */
   cached: JobControls | undefined
   readonly #nc: NatsConnection
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #records: EngineRecords
   readonly #reader = new JobControlReader()
   readonly #listeners = new Set<(rules: JobControls) => void>()
   readonly #stopPolling: () => void
-  #reading: Promise<JobControls> | undefined
+  #pendingRead: Promise<JobControls> | undefined
   /** How many times the cache has been invalidated. */
   #invalidations = 0
 
   constructor(nc: NatsConnection, messages: StreamClient, records: EngineRecords) {
     this.#nc = nc
-    this.#messages = messages
+    this.#streamClient = messages
     this.#records = records
     nc.subscribe(messages.subject('rules'), { callback: () => this.invalidate() })
     this.#stopPolling = every(refSystemTimers, controlsPollMs, () => this.#poll())
@@ -53,13 +53,13 @@ export class StreamJobControls {
 
   /** Resolves to pause states and rate limits that were read after the last invalidation. */
   async current(): Promise<JobControls> {
-    return this.cached ?? this.#update()
+    return this.cached ?? this.#refreshCache()
   }
 
   async set(service: string, change: JobControlChange): Promise<void> {
     await storeJobControl(this.#records, service, change)
     this.invalidate()
-    this.#messages.send(this.#messages.subject('rules'), '')
+    this.#streamClient.send(this.#streamClient.subject('rules'), '')
     await settledWithin(refSystemTimers, requestTimeoutMs, [this.#nc.flush()])
   }
 
@@ -82,11 +82,11 @@ export class StreamJobControls {
 
   #poll(): void {
     if (this.#listeners.size === 0) this.cached = undefined
-    else this.#update().catch((error: unknown) => log('rules: %O', error))
+    else this.#refreshCache().catch((error: unknown) => log('rules: %O', error))
   }
 
-  #update(): Promise<JobControls> {
-    return (this.#reading ??= this.#readLatest())
+  #refreshCache(): Promise<JobControls> {
+    return (this.#pendingRead ??= this.#readLatest())
   }
 
   async #readLatest(): Promise<JobControls> {
@@ -100,7 +100,7 @@ export class StreamJobControls {
         return rules
       }
     } finally {
-      this.#reading = undefined
+      this.#pendingRead = undefined
     }
   }
 }

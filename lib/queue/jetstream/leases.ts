@@ -35,13 +35,13 @@ const deliveriesPerChunk = 1_000
  */
 export class Leases {
   readonly #nc: NatsConnection
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   /** The ID of this process. */
   readonly #incarnation = randomBytes(9).toString('base64url')
   readonly #lease = new ChunkedLease()
   /** The subjects of leases whose processes may be gone, each with the timer for its next check. */
-  readonly #suspects = new Map<string, NodeJS.Timeout | undefined>()
-  #peer = ''
+  readonly #suspectLeases = new Map<string, NodeJS.Timeout | undefined>()
+  #peerName = ''
   #publishTimer: NodeJS.Timeout | undefined
   /** When the pending changes will be published. */
   #nextPublishAt = Infinity
@@ -49,17 +49,17 @@ export class Leases {
 
   constructor(nc: NatsConnection, messages: StreamClient) {
     this.#nc = nc
-    this.#messages = messages
+    this.#streamClient = messages
     const subject = messages.subject('life', this.#incarnation)
     nc.subscribe(subject, { callback: (_, { reply }) => messages.send(reply ?? '', '') })
   }
 
   /** Starts publishing this process's lease under this peer name, and checks all leases for processes that are gone. */
   async join(peer: string): Promise<void> {
-    if (this.#peer === peer) return
-    this.#peer = peer
-    this.#publish()
-    await this.#checkLeases(this.#messages.subject('lease', '>'))
+    if (this.#peerName === peer) return
+    this.#peerName = peer
+    this.#publishLease()
+    await this.#checkLeases(this.#streamClient.subject('lease', '>'))
   }
 
   /**
@@ -85,7 +85,7 @@ export class Leases {
 
   /** Checks the leases of a peer that cluster membership has reported as dead. */
   onPeerLost(peer: string): void {
-    const subjects = this.#messages.subject('lease', encodeName(peer), '>')
+    const subjects = this.#streamClient.subject('lease', encodeName(peer), '>')
     this.#checkLeases(subjects).catch((error: unknown) => log('%s: %O', peer, error))
   }
 
@@ -93,31 +93,31 @@ export class Leases {
   close(): void {
     this.#isClosed = true
     clearTimeout(this.#publishTimer)
-    for (const timer of this.#suspects.values()) clearTimeout(timer)
-    if (this.#peer !== '') this.#publish()
+    for (const timer of this.#suspectLeases.values()) clearTimeout(timer)
+    if (this.#peerName !== '') this.#publishLease()
   }
 
   #schedulePublish(withinMs = maxPublishDelayMs): void {
-    if (this.#peer === '' || this.#isClosed) return
+    if (this.#peerName === '' || this.#isClosed) return
     const dueAt = performance.now() + withinMs
     if (dueAt >= this.#nextPublishAt) return
     clearTimeout(this.#publishTimer)
     this.#nextPublishAt = dueAt
-    this.#publishTimer = setTimeout(() => this.#publish(), withinMs)
+    this.#publishTimer = setTimeout(() => this.#publishLease(), withinMs)
   }
 
-  #publish(): void {
+  #publishLease(): void {
     this.#nextPublishAt = Infinity
-    const subject = this.#messages.subject('lease', encodeName(this.#peer), this.#incarnation)
-    for (const [chunk, text] of this.#lease.changes()) this.#messages.send(`${subject}.${chunk}`, text)
+    const subject = this.#streamClient.subject('lease', encodeName(this.#peerName), this.#incarnation)
+    for (const [chunk, text] of this.#lease.changes()) this.#streamClient.send(`${subject}.${chunk}`, text)
   }
 
   /** Checks whether the owners of the leases that match this subject filter are alive. */
   async #checkLeases(subjects: string): Promise<void> {
-    for (const subject of await this.#messages.subjects('leases', subjects)) {
+    for (const subject of await this.#streamClient.subjects('leases', subjects)) {
       const incarnation = subject.split('.').at(-2) as string
-      if (incarnation === this.#incarnation || this.#suspects.has(subject)) continue
-      this.#suspects.set(subject, undefined)
+      if (incarnation === this.#incarnation || this.#suspectLeases.has(subject)) continue
+      this.#suspectLeases.set(subject, undefined)
       void this.#checkLease(subject, incarnation)
     }
   }
@@ -125,25 +125,25 @@ export class Leases {
   /** Polls a process until it is gone, in which case its jobs are requeued, or until it holds no jobs. */
   async #checkLease(subject: string, incarnation: string): Promise<void> {
     try {
-      const lease = await this.#messages.lastOnSubject('leases', subject)
-      if (lease === undefined || lease.data.length === 0) return void this.#suspects.delete(subject)
-      if (await this.#isGone(incarnation)) {
-        this.#suspects.delete(subject)
-        return await this.#reclaim(subject, lease)
+      const lease = await this.#streamClient.lastOnSubject('leases', subject)
+      if (lease === undefined || lease.data.length === 0) return void this.#suspectLeases.delete(subject)
+      if (await this.#isProcessGone(incarnation)) {
+        this.#suspectLeases.delete(subject)
+        return await this.#requeueLeasedJobs(subject, lease)
       }
     } catch (error) {
       log('%s: %O', incarnation, error)
     }
     if (this.#isClosed) return
-    this.#suspects.set(
+    this.#suspectLeases.set(
       subject,
       setTimeout(() => void this.#checkLease(subject, incarnation), recheckIntervalMs),
     )
   }
 
-  async #isGone(incarnation: string): Promise<boolean> {
+  async #isProcessGone(incarnation: string): Promise<boolean> {
     try {
-      await this.#nc.request(this.#messages.subject('life', incarnation), undefined, { timeout: requestTimeoutMs })
+      await this.#nc.request(this.#streamClient.subject('life', incarnation), undefined, { timeout: requestTimeoutMs })
       return false
     } catch (error) {
       return (error as Partial<RequestError> | undefined)?.isNoResponders?.() === true
@@ -151,16 +151,16 @@ export class Leases {
   }
 
   /** Requeues the jobs of a dead process, unless another process does so first. */
-  async #reclaim(subject: string, { seq, data }: StoredMessage): Promise<void> {
+  async #requeueLeasedJobs(subject: string, { seq, data }: StoredMessage): Promise<void> {
     try {
       // Only one process can replace the message with this sequence number.
-      await this.#messages.store(subject, emptyBytes, {}, seq)
+      await this.#streamClient.store(subject, emptyBytes, {}, seq)
     } catch (error) {
       if (errorCodeOf(error) === ServerCode.wrongSequence) return
       throw error
     }
     for (const reply of new TextDecoder().decode(data).split('\n')) {
-      if (reply.startsWith('$JS.ACK.')) this.#messages.send(reply, '-NAK')
+      if (reply.startsWith('$JS.ACK.')) this.#streamClient.send(reply, '-NAK')
     }
   }
 }

@@ -26,7 +26,7 @@ const pollIntervalMs = 5_000
 /** How long to cache a reading of the server's clock. */
 const serverTimeCacheMs = 1_000
 /** How long a holder has to respond when its lease has expired according to the server's clock. */
-const holderResponseMs = 1_000
+const holderPingTimeoutMs = 1_000
 
 /** The state of a lock, as stored in the last message on its subject. */
 interface LockRecord {
@@ -63,7 +63,7 @@ interface LockSnapshot {
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #streams: Streams
   /**
    * For each lock, a promise that resolves when all earlier local requests have finished, so that only one at a time
@@ -75,7 +75,7 @@ export class StreamLocks {
 
   constructor(nc: NatsConnection, messages: StreamClient, streams: Streams) {
     this.#nc = nc
-    this.#messages = messages
+    this.#streamClient = messages
     this.#streams = streams
   }
 
@@ -90,7 +90,7 @@ export class StreamLocks {
     let lock: HeldLock | undefined
     try {
       if (before !== undefined && !(await resolvesBeforeAbort(before, signal))) return undefined
-      lock = await this.#lock(request)
+      lock = await this.#acquire(request)
     } finally {
       if (lock === undefined) leave()
     }
@@ -98,9 +98,9 @@ export class StreamLocks {
     return held && { token: held.token, release: () => held.release().finally(leave) }
   }
 
-  async #lock({ name, signal, lost }: LockRequest): Promise<HeldLock | undefined> {
+  async #acquire({ name, signal, lost }: LockRequest): Promise<HeldLock | undefined> {
     await this.#streams.ensureOptional('locks')
-    const subject = this.#messages.subject('lock', encodeName(name))
+    const subject = this.#streamClient.subject('lock', encodeName(name))
     const holder = randomBytes(12).toString('base64url')
     // Tracks changes that happen while the lock is being read.
     let hasChanged = false
@@ -120,13 +120,13 @@ export class StreamLocks {
           waitMs = msUntilFree(seen, holder, seen.seenAt)
         }
         if (waitMs <= 0) {
-          const lock = await HeldLock.tryAcquire(this.#messages, { nc: this.#nc, subject, holder, lost }, seen)
+          const lock = await HeldLock.tryAcquire(this.#streamClient, { nc: this.#nc, subject, holder, lost }, seen)
           if (lock !== undefined) return lock
         } else if (signal.aborted) {
           return undefined
         } else if (changes === undefined) {
           // The lock may have changed just before subscribing, so check it again before waiting.
-          changes = this.#nc.subscribe(this.#messages.subject('locked', encodeName(name)), { callback })
+          changes = this.#nc.subscribe(this.#streamClient.subject('locked', encodeName(name)), { callback })
         } else if (!hasChanged) {
           const change = deferred()
           wake = change.resolve
@@ -142,7 +142,7 @@ export class StreamLocks {
   }
 
   async #readLock(subject: string, before?: LockSnapshot): Promise<LockSnapshot> {
-    const { seq, last, data, timestamp = '' } = await this.#messages.current('locks', subject)
+    const { seq, last, data, timestamp = '' } = await this.#streamClient.current('locks', subject)
     if (before?.seq === seq) return { ...before, last }
     const record = data && decodeRecord(data)
     const seenAt = performance.now()
@@ -157,10 +157,10 @@ export class StreamLocks {
   async #serverOffsetMs(): Promise<number> {
     if (performance.now() - this.#serverTime.readAt < serverTimeCacheMs) return this.#serverTime.offsetMs
     // No encoded lock name contains `=`, so this subject can't collide with a lock.
-    const subject = this.#messages.subject('lock', '=time')
+    const subject = this.#streamClient.subject('lock', '=time')
     try {
-      await this.#messages.store(subject, emptyBytes, {})
-      const { timestamp = '' } = (await this.#messages.lastOnSubject('locks', subject)) ?? {}
+      await this.#streamClient.store(subject, emptyBytes, {})
+      const { timestamp = '' } = (await this.#streamClient.lastOnSubject('locks', subject)) ?? {}
       const readAt = performance.now()
       this.#serverTime = { offsetMs: Date.parse(timestamp) - readAt, readAt }
       return this.#serverTime.offsetMs
@@ -172,8 +172,8 @@ export class StreamLocks {
 
   /** Whether the holder still believes it has the lock. A timeout proves nothing, and 1.1.0 holders never respond. */
   #isHolderAlive({ record }: LockSnapshot): Promise<boolean> {
-    const subject = this.#messages.subject('holder', record?.holder ?? '')
-    return this.#nc.request(subject, '', { timeout: holderResponseMs }).then(
+    const subject = this.#streamClient.subject('holder', record?.holder ?? '')
+    return this.#nc.request(subject, '', { timeout: holderPingTimeoutMs }).then(
       () => true,
       () => false,
     )
@@ -200,15 +200,15 @@ interface LockDeps extends Pick<LockRequest, 'lost'> {
 /** A lock that this process holds, and renews until it is released or lost. */
 class HeldLock implements EngineLock {
   readonly token: number
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #deps: LockDeps
   readonly #pingSubscription: { unsubscribe(): void }
-  #seq: number
+  #lastMessageSeq: number
   /** The timer that reports the lock as lost unless it is renewed in time. */
   #expiryTimer: NodeJS.Timeout
   #renewalTimer: NodeJS.Timeout
   /** The in-flight renewal. */
-  #renewing: Promise<void> = Promise.resolve()
+  #pendingRenewal: Promise<void> = Promise.resolve()
   #isEnded = false
 
   /**
@@ -237,9 +237,9 @@ class HeldLock implements EngineLock {
 
   private constructor(messages: StreamClient, deps: LockDeps, token: number, seq: number, sentAt: number) {
     this.token = token
-    this.#messages = messages
+    this.#streamClient = messages
     this.#deps = deps
-    this.#seq = seq
+    this.#lastMessageSeq = seq
     this.#pingSubscription = deps.nc.subscribe(messages.subject('holder', deps.holder), {
       callback: (error, ping) => {
         if (error === null && ping.reply) messages.send(ping.reply, '')
@@ -250,15 +250,15 @@ class HeldLock implements EngineLock {
   }
 
   async release(): Promise<void> {
-    this.#stop()
-    await this.#renewing
+    this.#stopRenewing()
+    await this.#pendingRenewal
     try {
       do {
-        const seq = await this.#messages.storeAfter(
+        const seq = await this.#streamClient.storeAfter(
           'locks',
           this.#deps.subject,
           encodeRecord(this.token, ''),
-          this.#seq,
+          this.#lastMessageSeq,
         )
         if (seq !== undefined) return
       } while (await this.#isStillHeld())
@@ -281,7 +281,7 @@ class HeldLock implements EngineLock {
   }
 
   #scheduleRenewal(ms: number): NodeJS.Timeout {
-    return setTimeout(() => (this.#renewing = this.#renew()), ms)
+    return setTimeout(() => (this.#pendingRenewal = this.#renew()), ms)
   }
 
   async #renew(): Promise<void> {
@@ -289,9 +289,14 @@ class HeldLock implements EngineLock {
     const sentAt = performance.now()
     let nextMs = renewIntervalMs
     try {
-      const seq = await this.#messages.storeAfter('locks', subject, encodeRecord(this.token, holder), this.#seq)
+      const seq = await this.#streamClient.storeAfter(
+        'locks',
+        subject,
+        encodeRecord(this.token, holder),
+        this.#lastMessageSeq,
+      )
       if (seq !== undefined) {
-        this.#seq = seq
+        this.#lastMessageSeq = seq
         clearTimeout(this.#expiryTimer)
         if (!this.#isEnded) this.#expiryTimer = this.#scheduleExpiry(sentAt)
       } else if (await this.#isStillHeld()) {
@@ -308,19 +313,19 @@ class HeldLock implements EngineLock {
 
   /** Whether this request still holds the lock, even though its last message was invalid or the response was lost. */
   async #isStillHeld(): Promise<boolean> {
-    const { data, last } = await this.#messages.current('locks', this.#deps.subject)
+    const { data, last } = await this.#streamClient.current('locks', this.#deps.subject)
     if (data === undefined || decodeRecord(data).holder !== this.#deps.holder) return false
-    this.#seq = last
+    this.#lastMessageSeq = last
     return true
   }
 
   #reportLost(why: string): void {
     if (this.#isEnded) return
-    this.#stop()
+    this.#stopRenewing()
     this.#deps.lost(why)
   }
 
-  #stop(): void {
+  #stopRenewing(): void {
     this.#isEnded = true
     this.#pingSubscription.unsubscribe()
     clearTimeout(this.#expiryTimer)

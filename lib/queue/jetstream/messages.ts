@@ -31,7 +31,7 @@ const notFoundCodes: ReadonlySet<unknown> = new Set([
 export const emptyBytes = new Uint8Array(0)
 /** The header that contains the sequence number of the message that a message is meant to follow. */
 const afterHeader = 'After'
-const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
+const expectedSequenceHeader = 'Nats-Expected-Last-Subject-Sequence'
 
 /** The streams of a queue. */
 const streamKinds = [
@@ -96,12 +96,12 @@ export class StreamClient {
   isReplicated = false
   isClosed = false
   /** Recreates missing streams. `Streams` assigns this function. */
-  restore: () => Promise<void> = async () => undefined
+  restoreStreams: () => Promise<void> = async () => undefined
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
   readonly #requests: NatsRequests
   readonly #newHeaders: () => MsgHdrs
-  readonly #name: string
+  readonly #queueName: string
   readonly #reconnectFailure: () => string | undefined
   /**
    * The headers shared by all outcomes. They are cached because the client validates every character of new headers.
@@ -113,7 +113,7 @@ export class StreamClient {
     this.#jsm = jsm
     this.#newHeaders = newHeaders
     this.#requests = new NatsRequests(nc, requestTimeoutMs)
-    this.#name = name
+    this.#queueName = name
     this.#reconnectFailure = watchReconnects(nc)
   }
 
@@ -121,17 +121,17 @@ export class StreamClient {
     this.#requests.close()
   }
 
-  stream(kind: StreamKind): string {
-    return `${this.#name}_${kind}`
+  streamName(kind: StreamKind): string {
+    return `${this.#queueName}_${kind}`
   }
 
   /** Whether a stream belongs to this queue. */
-  owns(stream: string): boolean {
-    return streamKinds.some((kind) => this.stream(kind) === stream)
+  ownsStream(streamName: string): boolean {
+    return streamKinds.some((kind) => this.streamName(kind) === streamName)
   }
 
   subject(...parts: readonly string[]): string {
-    return [this.#name, ...parts].join('.')
+    return [this.#queueName, ...parts].join('.')
   }
 
   /** Publishes a fire-and-forget message, which is dropped if the connection is closed. Never throws. */
@@ -185,7 +185,7 @@ export class StreamClient {
     const entries = Object.entries(headers)
     const isOutcome = entries.length === 0 && lastSubjectSequence === 0
     if (isOutcome && this.#onlyIfFirstHeaders !== undefined) return this.#onlyIfFirstHeaders
-    if (lastSubjectSequence !== undefined) entries.push([expectedHeader, String(lastSubjectSequence)])
+    if (lastSubjectSequence !== undefined) entries.push([expectedSequenceHeader, String(lastSubjectSequence)])
     const natsHeaders = entries.length === 0 ? undefined : this.#newHeaders()
     for (const [name, value] of entries) natsHeaders?.set(name, value)
     if (isOutcome) this.#onlyIfFirstHeaders = natsHeaders
@@ -199,7 +199,7 @@ export class StreamClient {
 
   /** Like {@link StreamClient.last}, but takes the full subject instead of its parts. */
   lastOnSubject(kind: StreamKind, subject: string): Promise<StoredMessage | undefined> {
-    const name = this.stream(kind)
+    const name = this.streamName(kind)
     return this.withRetry(async () => {
       // Read from the leader, because a direct request may be served by a replica that lags slightly behind.
       if (this.isReplicated) return this.#getFromLeader(name, { last_by_subj: subject })
@@ -229,7 +229,7 @@ export class StreamClient {
       const api = this.isReplicated ? this.#jsm.streams : this.#jsm.direct
       const query = { seq, next_by_subj: subject }
       try {
-        return (await api.getMessage(this.stream(kind), query)) ?? undefined
+        return (await api.getMessage(this.streamName(kind), query)) ?? undefined
       } catch (error) {
         if (errorCodeOf(error) === ServerCode.noMessage || errorCodeOf(error) === 404) return undefined
         throw error
@@ -308,7 +308,7 @@ export class StreamClient {
    */
   async remove(kind: RemovalKind, seq: number): Promise<boolean> {
     await this.publish(tombstoneSubjectParts(kind, String(seq)), emptyBytes)
-    return this.#delete(kind, seq)
+    return this.#deleteMessage(kind, seq)
   }
 
   /** Removes messages that reappeared after the server was killed, provided that their tombstones haven't expired. */
@@ -318,20 +318,20 @@ export class StreamClient {
         await this.subjects('outcomes', this.subject(...tombstoneSubjectParts(kind, '*'))),
         async (subject) => {
           const seq = Number(subject.split('.').at(-1))
-          const message = await this.withRetry(() => this.#getFromLeader(this.stream(kind), { seq }))
+          const message = await this.withRetry(() => this.#getFromLeader(this.streamName(kind), { seq }))
           const tombstone = message && (await this.lastOnSubject('outcomes', subject))
           if (message === undefined || tombstone === undefined) return
           // Compare timestamps, because a recreated stream reuses sequence numbers for newer messages.
-          if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#delete(kind, seq)
+          if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#deleteMessage(kind, seq)
         },
       )
     }
   }
 
-  #delete(kind: RemovalKind, seq: number): Promise<boolean> {
+  #deleteMessage(kind: RemovalKind, seq: number): Promise<boolean> {
     return this.withRetry(async () => {
       try {
-        return await this.#jsm.streams.deleteMessage(this.stream(kind), seq, false)
+        return await this.#jsm.streams.deleteMessage(this.streamName(kind), seq, false)
       } catch (error) {
         if (notFoundCodes.has(errorCodeOf(error))) return false
         throw error
@@ -341,14 +341,14 @@ export class StreamClient {
 
   /** Removes all messages on a subject, which may contain wildcards. */
   async purge(kind: StreamKind, filter: string): Promise<void> {
-    await this.withRetry(() => this.#jsm.streams.purge(this.stream(kind), { filter }))
+    await this.withRetry(() => this.#jsm.streams.purge(this.streamName(kind), { filter }))
   }
 
   /** Resolves to the non-empty subjects that match a filter, or to an empty array if the stream doesn't exist. */
   async subjects(kind: StreamKind, filter: string): Promise<string[]> {
     const info = await this.withRetry(async () => {
       try {
-        return await this.#jsm.streams.info(this.stream(kind), { subjects_filter: filter })
+        return await this.#jsm.streams.info(this.streamName(kind), { subjects_filter: filter })
       } catch (error) {
         if (errorCodeOf(error) !== ServerCode.noStream) throw error
         return undefined
@@ -358,13 +358,13 @@ export class StreamClient {
   }
 
   async count(kind: StreamKind): Promise<number> {
-    const { state } = await this.withRetry(() => this.#jsm.streams.info(this.stream(kind)))
+    const { state } = await this.withRetry(() => this.#jsm.streams.info(this.streamName(kind)))
     return state.messages
   }
 
   /** Resolves to the sequence number of the newest message, even if it has been removed. */
   async lastSequence(kind: StreamKind): Promise<number> {
-    const { state } = await this.withRetry(() => this.#jsm.streams.info(this.stream(kind)))
+    const { state } = await this.withRetry(() => this.#jsm.streams.info(this.streamName(kind)))
     return state.last_seq
   }
 
@@ -372,7 +372,7 @@ export class StreamClient {
   getStreamInfo(kind: StreamKind): Promise<StreamInfo | undefined> {
     return this.withRetry(async () => {
       try {
-        return await this.#jsm.streams.info(this.stream(kind))
+        return await this.#jsm.streams.info(this.streamName(kind))
       } catch (error) {
         if (errorCodeOf(error) !== ServerCode.noStream) throw error
         return undefined
@@ -383,7 +383,13 @@ export class StreamClient {
   /** Runs a request, retrying while the server is unavailable and recreating missing streams. */
   withRetry<T>(request: () => Promise<T>, { restores = true } = {}): Promise<T> {
     const ms = this.isReplicated ? replicatedRetryTimeoutMs : retryTimeoutMs
-    return withRetry(request, () => this.isClosed, restores ? this.restore : undefined, ms, this.#reconnectFailure)
+    return withRetry(
+      request,
+      () => this.isClosed,
+      restores ? this.restoreStreams : undefined,
+      ms,
+      this.#reconnectFailure,
+    )
   }
 }
 

@@ -5,7 +5,7 @@
 export class PossibleRedeliveries {
   #lastSequence: Promise<number> = Promise.resolve(Infinity)
   /** Resolves the pending `lastSequence` promise. Set only while the connection is down. */
-  #resolve: ((lastSequence: Promise<number>) => void) | undefined
+  #resolveLastSequence: ((lastSequence: Promise<number>) => void) | undefined
 
   /**
    * The sequence number of the last job stored before the server started. The promise is pending while the connection
@@ -20,13 +20,13 @@ export class PossibleRedeliveries {
    * jobs.
    */
   onDisconnect(): void {
-    if (this.#resolve !== undefined) return
-    this.#lastSequence = new Promise((resolve) => (this.#resolve = resolve))
+    if (this.#resolveLastSequence !== undefined) return
+    this.#lastSequence = new Promise((resolve) => (this.#resolveLastSequence = resolve))
   }
 
   onConnect(lastSequence: Promise<number>): void {
-    if (this.#resolve === undefined) this.#lastSequence = lastSequence
-    else this.#resolve(lastSequence)
-    this.#resolve = undefined
+    if (this.#resolveLastSequence === undefined) this.#lastSequence = lastSequence
+    else this.#resolveLastSequence(lastSequence)
+    this.#resolveLastSequence = undefined
   }
 }

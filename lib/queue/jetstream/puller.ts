@@ -62,7 +62,7 @@ export interface PullerDeps {
  */
 export class Puller {
   readonly #deps: PullerDeps
-  readonly #pullMs: number
+  readonly #requestExpiryMs: number
   /** The open inboxes. New requests use the last one. */
   #inboxes: readonly PullInbox[] = []
   /** Free slots, including those for which messages have been requested. */
@@ -77,23 +77,23 @@ export class Puller {
   constructor(deps: PullerDeps, slots: number, pullMs = 20_000) {
     this.#deps = deps
     this.#freeSlots = slots
-    this.#pullMs = pullMs
+    this.#requestExpiryMs = pullMs
     this.#heartbeatTimer = setTimeout(
       () => this.#onHeartbeatTimeout(),
       (pullMs / heartbeatsPerRequest) * maxMissedHeartbeats,
     )
-    this.#request()
+    this.#sendPullRequest()
   }
 
   /** Frees a slot. */
-  release(): void {
+  releaseSlot(): void {
     this.#freeSlots++
-    this.#requestSoon()
+    this.#schedulePullRequest()
   }
 
   /** Requests more messages if possible. Call it when the result of `getLimit` may have increased. */
   refill(): void {
-    this.#requestSoon()
+    this.#schedulePullRequest()
   }
 
   /**
@@ -102,10 +102,10 @@ export class Puller {
    */
   async cancelRequests(between: () => Promise<void>): Promise<void> {
     this.#pendingCancellations++
-    await this.#close(this.#inboxes)
+    await this.#closeInboxes(this.#inboxes)
     await between()
     this.#pendingCancellations--
-    this.#requestSoon()
+    this.#schedulePullRequest()
   }
 
   /** Replaces all open requests, because the server may have lost them or the consumer. */
@@ -114,29 +114,29 @@ export class Puller {
     this.#isRenewing = true
     await this.#restoreConsumer()
     // Messages that arrive while the inboxes are closing still use slots.
-    await this.#close(this.#inboxes)
+    await this.#closeInboxes(this.#inboxes)
     this.#isRenewing = false
-    this.#requestSoon()
+    this.#schedulePullRequest()
   }
 
   /** Cancels all requests. Messages that the server has already sent are still received. */
   async stop(): Promise<void> {
     this.#isStopped = true
     clearTimeout(this.#heartbeatTimer)
-    await this.#close(this.#inboxes)
+    await this.#closeInboxes(this.#inboxes)
   }
 
   /** Schedules a single request for all slots that are freed in this event loop iteration. */
-  #requestSoon(): void {
+  #schedulePullRequest(): void {
     if (this.#isRequestDue) return
     this.#isRequestDue = true
     setImmediate(() => {
       this.#isRequestDue = false
-      this.#request()
+      this.#sendPullRequest()
     })
   }
 
-  #request(): void {
+  #sendPullRequest(): void {
     const room = Math.min(this.#freeSlots, this.#deps.getLimit?.() ?? Infinity)
     const batch = this.#inboxes.reduce((free, { outstanding }) => free - outstanding, room)
     if (batch <= 0 || this.#isRenewing || this.#pendingCancellations > 0 || this.#isStopped || this.#deps.nc.isClosed())
@@ -145,7 +145,10 @@ export class Puller {
     inbox.outstanding += batch
     inbox.expiryTimer.refresh()
     this.#heartbeatTimer.refresh()
-    const [expires, heartbeat] = [msToNanos(this.#pullMs), msToNanos(this.#pullMs / heartbeatsPerRequest)]
+    const [expires, heartbeat] = [
+      msToNanos(this.#requestExpiryMs),
+      msToNanos(this.#requestExpiryMs / heartbeatsPerRequest),
+    ]
     const request = JSON.stringify({ batch, expires, idle_heartbeat: heartbeat })
     this.#deps.nc.publish(this.#deps.subject, request, { reply: inbox.subject })
   }
@@ -154,20 +157,20 @@ export class Puller {
   #getInbox(): PullInbox {
     const last = this.#inboxes.at(-1)
     const now = performance.now()
-    if (last !== undefined && now - last.createdAt < this.#pullMs) return last
+    if (last !== undefined && now - last.createdAt < this.#requestExpiryMs) return last
     const subject = `_INBOX.${randomBytes(12).toString('hex')}`
     const inbox: PullInbox = {
       subject,
-      subscription: this.#deps.nc.subscribe(subject, { callback: (_, message) => this.#receive(inbox, message) }),
+      subscription: this.#deps.nc.subscribe(subject, { callback: (_, message) => this.#handleMessage(inbox, message) }),
       createdAt: now,
       outstanding: 0,
-      expiryTimer: setTimeout(() => void this.#onInboxExpired(inbox), this.#pullMs * (1 + expiryMargin)),
+      expiryTimer: setTimeout(() => void this.#onInboxExpired(inbox), this.#requestExpiryMs * (1 + expiryMargin)),
     }
     this.#inboxes = [...this.#inboxes, inbox]
     return inbox
   }
 
-  #receive(inbox: PullInbox, message: Msg): void {
+  #handleMessage(inbox: PullInbox, message: Msg): void {
     this.#heartbeatTimer.refresh()
     const { headers, data } = message
     const code = headers?.code ?? 0
@@ -180,7 +183,7 @@ export class Puller {
     const left = headers?.get(pendingMessagesHeader)
     if (left) {
       inbox.outstanding -= Number(left)
-      this.#requestSoon()
+      this.#schedulePullRequest()
     } else if (code >= 400) {
       setTimeout(() => void this.renew(), retryDelayMs)
     }
@@ -192,7 +195,7 @@ export class Puller {
    */
   async #onInboxExpired(inbox: PullInbox): Promise<void> {
     if (inbox.outstanding > 0) await this.renew()
-    else await this.#close([inbox])
+    else await this.#closeInboxes([inbox])
   }
 
   #onHeartbeatTimeout(): void {
@@ -208,7 +211,7 @@ export class Puller {
   }
 
   /** Unsubscribes the inboxes, after receiving the messages that the server has already sent. */
-  async #close(inboxes: readonly PullInbox[]): Promise<void> {
+  async #closeInboxes(inboxes: readonly PullInbox[]): Promise<void> {
     await Promise.all(
       inboxes.map(async ({ subscription, expiryTimer }) => {
         clearTimeout(expiryTimer)

@@ -3,7 +3,7 @@ import { dropOldest } from '../../common/pure/bounded.js'
 import { describeConnectionError } from '../unreachable.js'
 
 /** Maximum number of servers whose failures are remembered. A cluster can announce any number of addresses. */
-const maxServers = 16
+const maxTrackedServers = 16
 
 /** The client's internal method that resolves a server's name, connects and logs in. */
 interface Dialer {
@@ -29,7 +29,7 @@ export function watchReconnects(nc: NatsConnection): () => string | undefined {
       failures.clear()
     } catch (error) {
       failures.set(server.listen, describeConnectionError(error))
-      dropOldest(failures, maxServers)
+      dropOldest(failures, maxTrackedServers)
       throw error
     }
   }

@@ -48,44 +48,44 @@ interface CachedRecord {
  * stalls at that moment for longer than outcomes are retained.
  */
 export class StreamRecords {
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #streams: Streams
-  readonly #add: (job: NewJob) => Promise<unknown>
+  readonly #addJob: (job: NewJob) => Promise<unknown>
   readonly #cache = new Map<string, CachedRecord>()
   /** Names of the records that contain jobs. */
-  readonly #withJobs = new Set<string>()
+  readonly #recordsWithPendingJobs = new Set<string>()
   /** The sequence number up to which the stream has been read. */
-  #seq = 0
+  #lastReadSeq = 0
   /** The creation time of the stream that the cache was read from. Undefined if the stream must be read again. */
-  #created: string | undefined
+  #streamCreatedAt: string | undefined
   /** Incremented whenever the cache is rebuilt from scratch. */
-  #generation = 0
+  #cacheGeneration = 0
   /** `#reading` is the in-flight or latest read, and `#nextReading` is the read queued behind it. */
-  #reading: Promise<unknown> = Promise.resolve()
-  #nextReading: Promise<void> | undefined
+  #currentRead: Promise<unknown> = Promise.resolve()
+  #queuedRead: Promise<void> | undefined
 
   constructor(messages: StreamClient, streams: Streams, add: (job: NewJob) => Promise<unknown>) {
-    this.#messages = messages
+    this.#streamClient = messages
     this.#streams = streams
-    this.#add = add
+    this.#addJob = add
   }
 
   async all(): Promise<EngineRecord[]> {
-    await this.#refresh()
+    await this.#refreshCache()
     return [...this.#cache.values()].flatMap((known) => toEngineRecord(known) ?? [])
   }
 
   async get(name: string): Promise<EngineRecord | undefined> {
-    await this.#refresh()
+    await this.#refreshCache()
     const known = this.#cache.get(name)
     return known && toEngineRecord(known)
   }
 
   async changes(mark: string | undefined): Promise<RecordChanges> {
-    await this.#refresh()
+    await this.#refreshCache()
     const [generation, seq = 0] = mark?.split(' ').map(Number) ?? []
-    const next = `${this.#generation} ${this.#seq}`
-    if (generation !== this.#generation) return { mark: next, names: undefined }
+    const next = `${this.#cacheGeneration} ${this.#lastReadSeq}`
+    if (generation !== this.#cacheGeneration) return { mark: next, names: undefined }
     const changed = mark === next ? [] : [...this.#cache.values()].filter((known) => known.seq > seq)
     return { mark: next, names: changed.map(({ name }) => name) }
   }
@@ -96,59 +96,62 @@ export class StreamRecords {
     const known = this.#cache.get(name)
     const text = bytes === undefined ? null : Buffer.from(bytes).toString('base64')
     if (known?.seq !== revision || known.message.jobs.length === 0) {
-      return this.#store(name, text, jobs.map(encodeJob), revision)
+      return this.#storeRecordAndJobs(name, text, jobs.map(encodeJob), revision)
     }
-    if (jobs.length === 0) return this.#store(name, text, known.message.jobs, revision)
+    if (jobs.length === 0) return this.#storeRecordAndJobs(name, text, known.message.jobs, revision)
     // The caller chose its jobs before the record's pending jobs were in the queue, so add those and report a conflict
     // to make it decide again.
-    await this.#store(name, known.message.bytes, known.message.jobs, revision)
+    await this.#storeRecordAndJobs(name, known.message.bytes, known.message.jobs, revision)
     return undefined
   }
 
   /** Reads all changes that were stored before the call. One read runs at a time; waiting callers share the next. */
-  #refresh(): Promise<void> {
-    if (this.#nextReading === undefined) {
-      this.#nextReading = this.#reading.then(() => {
-        this.#nextReading = undefined
-        return this.#read()
+  #refreshCache(): Promise<void> {
+    if (this.#queuedRead === undefined) {
+      this.#queuedRead = this.#currentRead.then(() => {
+        this.#queuedRead = undefined
+        return this.#readChanges()
       })
-      this.#reading = this.#nextReading.catch(() => undefined)
+      this.#currentRead = this.#queuedRead.catch(() => undefined)
     }
-    return this.#nextReading
+    return this.#queuedRead
   }
 
-  async #read(): Promise<void> {
-    const info = await this.#messages.getStreamInfo('schedules')
+  async #readChanges(): Promise<void> {
+    const info = await this.#streamClient.getStreamInfo('schedules')
     if (info === undefined || info.state.messages === 0) return this.#resetCache(undefined, 0, [])
     const {
       created,
       config,
       state: { last_seq: last },
     } = info
-    this.#messages.isReplicated ||= config.num_replicas > 1
+    this.#streamClient.isReplicated ||= config.num_replicas > 1
     // Rebuild the cache if the server has lost the stream or its latest messages.
-    if (created !== this.#created || last < this.#seq) this.#resetCache(created, last, await this.#readLatestRecords())
+    if (created !== this.#streamCreatedAt || last < this.#lastReadSeq)
+      this.#resetCache(created, last, await this.#readLatestRecords())
     await this.#readUpTo(last)
-    await Promise.all([...this.#withJobs].map((name) => this.#addAbandonedJobs(this.#cache.get(name) as CachedRecord)))
+    await Promise.all(
+      [...this.#recordsWithPendingJobs].map((name) => this.#addAbandonedJobs(this.#cache.get(name) as CachedRecord)),
+    )
   }
 
   #resetCache(created: string | undefined, seq: number, records: readonly CachedRecord[]): void {
-    this.#generation++
-    this.#created = created
-    this.#seq = seq
+    this.#cacheGeneration++
+    this.#streamCreatedAt = created
+    this.#lastReadSeq = seq
     this.#cache.clear()
-    this.#withJobs.clear()
+    this.#recordsWithPendingJobs.clear()
     for (const record of records) this.#addToCache(record)
   }
 
   /** Reads only the current message of each record, because their histories contain many times as many messages. */
   async #readLatestRecords(): Promise<CachedRecord[]> {
-    const subjects = await this.#messages.subjects('schedules', this.#messages.subject('schedule', '*'))
+    const subjects = await this.#streamClient.subjects('schedules', this.#streamClient.subject('schedule', '*'))
     const records: CachedRecord[] = []
     for (let at = 0; at < subjects.length; at += maxConcurrentReads) {
       await Promise.all(
         subjects.slice(at, at + maxConcurrentReads).map(async (subject) => {
-          const { data, last } = await this.#messages.current('schedules', subject)
+          const { data, last } = await this.#streamClient.current('schedules', subject)
           if (data === undefined) return
           records.push({
             name: decodeLastToken(subject),
@@ -163,15 +166,16 @@ export class StreamRecords {
   }
 
   async #readUpTo(last: number): Promise<void> {
-    const subjects = this.#messages.subject('schedule', '*')
-    while (this.#seq < last) {
-      const next = await this.#messages.next('schedules', subjects, this.#seq + 1)
+    const subjects = this.#streamClient.subject('schedule', '*')
+    while (this.#lastReadSeq < last) {
+      const next = await this.#streamClient.next('schedules', subjects, this.#lastReadSeq + 1)
       if (next === undefined) return
-      this.#seq = next.seq
+      this.#lastReadSeq = next.seq
       const name = decodeLastToken(next.subject)
       const known = this.#cache.get(name)
       if (known !== undefined && known.seq >= next.seq) continue
-      const isValid = known === undefined || !this.#messages.isReplicated || getAfterSequence(next.header) === known.seq
+      const isValid =
+        known === undefined || !this.#streamClient.isReplicated || getAfterSequence(next.header) === known.seq
       const content = isValid ? { message: decodeMessage(next.data), seenAt: performance.now() } : known
       this.#addToCache({ ...content, name, seq: next.seq })
     }
@@ -180,43 +184,45 @@ export class StreamRecords {
   #addToCache(record: CachedRecord): void {
     const { name, message } = record
     this.#cache.set(name, record)
-    if (message.version === version && message.jobs.length > 0) this.#withJobs.add(name)
-    else this.#withJobs.delete(name)
+    if (message.version === version && message.jobs.length > 0) this.#recordsWithPendingJobs.add(name)
+    else this.#recordsWithPendingJobs.delete(name)
   }
 
   /** Stores a record with its jobs embedded, adds the jobs to the queue, and then stores the record without them. */
-  async #store(
+  async #storeRecordAndJobs(
     name: string,
     bytes: string | null,
     jobs: readonly StoredJob[],
     revision: number,
   ): Promise<number | undefined> {
-    const seq = await this.#publish(name, { version, id: newId(), bytes, jobs }, revision)
+    const seq = await this.#compareAndSet(name, { version, id: createMessageId(), bytes, jobs }, revision)
     if (seq === undefined || jobs.length === 0) return seq
-    await Promise.all(jobs.map((job) => this.#add({ ...job, bytes: Buffer.from(job.bytes, 'base64') })))
-    return (await this.#publish(name, { version, id: newId(), bytes, jobs: [] }, seq)) ?? seq
+    await Promise.all(jobs.map((job) => this.#addJob({ ...job, bytes: Buffer.from(job.bytes, 'base64') })))
+    return (await this.#compareAndSet(name, { version, id: createMessageId(), bytes, jobs: [] }, seq)) ?? seq
   }
 
   async #addAbandonedJobs({ name, seq, message, seenAt }: CachedRecord): Promise<void> {
     if (performance.now() - seenAt < abandonedAfterMs) return
     log('%s: a process left %d jobs behind', name, message.jobs.length)
     // Only log errors, so that records stay readable while the server rejects jobs.
-    await this.#store(name, message.bytes, message.jobs, seq).catch((error: unknown) => log('%s: %O', name, error))
+    await this.#storeRecordAndJobs(name, message.bytes, message.jobs, seq).catch((error: unknown) =>
+      log('%s: %O', name, error),
+    )
   }
 
   /**
    * Stores a record's message. Resolves to its sequence number, or to undefined if the previous message isn't the
    * expected one.
    */
-  async #publish(name: string, message: RecordMessage, revision: number): Promise<number | undefined> {
-    const subject = this.#messages.subject('schedule', encodeName(name))
+  async #compareAndSet(name: string, message: RecordMessage, revision: number): Promise<number | undefined> {
+    const subject = this.#streamClient.subject('schedule', encodeName(name))
     const body = Buffer.from(JSON.stringify(message))
     let expected = revision
-    return this.#messages.withRetry(async () => {
+    return this.#streamClient.withRetry(async () => {
       for (;;) {
-        const seq = await this.#messages.storeAfter('schedules', subject, body, expected)
+        const seq = await this.#streamClient.storeAfter('schedules', subject, body, expected)
         if (seq !== undefined) return seq
-        const { data, last } = await this.#messages.current('schedules', subject)
+        const { data, last } = await this.#streamClient.current('schedules', subject)
         const found = data && decodeMessage(data)
         if (found?.version !== undefined && found.version !== version) {
           throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored ${JSON.stringify(name)}`)
@@ -241,7 +247,7 @@ export class StreamRecords {
   #invalidateIfInconsistent(name: string, revision: number, last: number): void {
     const known = this.#cache.get(name)
     const matchesCache = ((known && toEngineRecord(known))?.revision ?? 0) === revision
-    if (matchesCache && last <= this.#seq && last !== (known?.seq ?? 0)) this.#created = undefined
+    if (matchesCache && last <= this.#lastReadSeq && last !== (known?.seq ?? 0)) this.#streamCreatedAt = undefined
   }
 }
 
@@ -252,7 +258,7 @@ function toEngineRecord({ name, seq, message }: CachedRecord): EngineRecord | un
   return { name, revision: seq, bytes: new Uint8Array(Buffer.from(message.bytes, 'base64')) }
 }
 
-function newId(): string {
+function createMessageId(): string {
   return randomBytes(12).toString('base64url')
 }
 

@@ -23,37 +23,37 @@ export class NatsRequests {
    * The pending requests by serial number, oldest first. Bounded by the number of concurrent requests that callers
    * make.
    */
-  readonly #pending = new Map<string, PendingResponse>()
-  #lastSerial = 0
+  readonly #pendingRequests = new Map<string, PendingResponse>()
+  #lastRequestId = 0
   #timer: NodeJS.Timeout | undefined
 
   constructor(nc: NatsConnection, timeoutMs: number) {
     this.#nc = nc
     this.#timeoutMs = timeoutMs
-    nc.subscribe(`${this.#inbox}.*`, { callback: (_, message) => this.#receive(message) })
+    nc.subscribe(`${this.#inbox}.*`, { callback: (_, message) => this.#handleResponse(message) })
   }
 
   /** Resolves to the server's response, even if it reports an error. Rejects on a timeout. */
   request(subject: string, bytes: Uint8Array, headers?: MsgHdrs): Promise<Msg> {
     return new Promise((resolve, reject) => {
-      const serial = (++this.#lastSerial).toString(36)
+      const serial = (++this.#lastRequestId).toString(36)
       this.#nc.publish(subject, bytes, { reply: `${this.#inbox}.${serial}`, ...(headers && { headers }) })
-      this.#pending.set(serial, { dueAt: Date.now() + this.#timeoutMs, resolve, reject })
+      this.#pendingRequests.set(serial, { dueAt: Date.now() + this.#timeoutMs, resolve, reject })
       this.#timer ??= setTimeout(() => this.#rejectTimedOut(), this.#timeoutMs)
     })
   }
 
   close(): void {
     clearTimeout(this.#timer)
-    for (const { reject } of this.#pending.values()) reject(new Error('the connection is closed'))
-    this.#pending.clear()
+    for (const { reject } of this.#pendingRequests.values()) reject(new Error('the connection is closed'))
+    this.#pendingRequests.clear()
   }
 
-  #receive(response: Msg): void {
+  #handleResponse(response: Msg): void {
     const serial = response.subject.slice(this.#inbox.length + 1)
     const code = ServerCode.noResponders
-    const pending = this.#pending.get(serial)
-    this.#pending.delete(serial)
+    const pending = this.#pendingRequests.get(serial)
+    this.#pendingRequests.delete(serial)
     const hasNoResponders = response.data.length === 0 && response.headers?.code === code
     if (hasNoResponders) pending?.reject(Object.assign(new Error('no responders'), { code }))
     else pending?.resolve(response)
@@ -62,12 +62,12 @@ export class NatsRequests {
   #rejectTimedOut(): void {
     this.#timer = undefined
     const now = Date.now()
-    for (const [serial, { dueAt, reject }] of this.#pending) {
+    for (const [serial, { dueAt, reject }] of this.#pendingRequests) {
       if (dueAt > now) {
         this.#timer = setTimeout(() => this.#rejectTimedOut(), dueAt - now)
         return
       }
-      this.#pending.delete(serial)
+      this.#pendingRequests.delete(serial)
       reject(Object.assign(new Error(`no response within ${this.#timeoutMs} ms`), { code: ServerCode.timeout }))
     }
   }

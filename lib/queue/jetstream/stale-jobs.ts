@@ -20,20 +20,20 @@ type StoredJob = Pick<StoredMessage, 'subject' | 'seq'>
  * job stays in the stream but is never delivered. It would be counted as running, and would block its key forever.
  */
 export class StaleJobCleaner {
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #streams: Streams
   /** Sequence number of the last job that was stored before the server started. */
   #lastSequenceBeforeStart = Promise.resolve(0)
 
   constructor(messages: StreamClient, streams: Streams) {
-    this.#messages = messages
+    this.#streamClient = messages
     this.#streams = streams
   }
 
   /** Removes stale jobs in the background. If that fails, it is retried the next time any process connects. */
   onConnect(lastBeforeStart: Promise<number>): void {
     this.#lastSequenceBeforeStart = lastBeforeStart
-    this.#sweep(lastBeforeStart).catch((error: unknown) => log('leftovers: %O', error))
+    this.#removeStaleJobs(lastBeforeStart).catch((error: unknown) => log('leftovers: %O', error))
   }
 
   /**
@@ -45,8 +45,8 @@ export class StaleJobCleaner {
     return seq <= acknowledgedUpTo(await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string)))
   }
 
-  async #sweep(lastBeforeStart: Promise<number>): Promise<void> {
-    const messages = this.#messages
+  async #removeStaleJobs(lastBeforeStart: Promise<number>): Promise<void> {
+    const messages = this.#streamClient
     const upTo = await lastBeforeStart
     if (upTo === 0) return
     const started = await messages.last('leases', 'started')
@@ -65,12 +65,12 @@ export class StaleJobCleaner {
 
   /** Yields the jobs still in the stream that a consumer has delivered, up to a sequence number. */
   async *#deliveredJobs({ config, delivered }: ConsumerInfo, upTo: number): AsyncGenerator<StoredJob> {
-    const subject = this.#messages.subject('job', config.description ?? '', '*')
+    const subject = this.#streamClient.subject('job', config.description ?? '', '*')
     // Skip consumers that belong to other applications.
     if (config.filter_subject !== subject) return
     const end = Math.min(upTo, delivered.stream_seq)
     for (let seq = 1; seq <= end;) {
-      const job = await this.#messages.next('jobs', subject, seq)
+      const job = await this.#streamClient.next('jobs', subject, seq)
       if (job === undefined || job.seq > end) return
       yield job
       seq = job.seq + 1
@@ -79,7 +79,7 @@ export class StaleJobCleaner {
 
   /** Whether an outcome, a dead letter or a later job with the same token has replaced a job. */
   async #isFinished({ subject, seq }: StoredJob): Promise<boolean> {
-    const messages = this.#messages
+    const messages = this.#streamClient
     const [service = '', token = ''] = subject.split('.').slice(-2)
     const [latest, outcome, letter] = await Promise.all([
       messages.last('jobs', 'job', service, token),

@@ -52,30 +52,30 @@ type NewStream = Partial<StreamConfig> & { name: string; subjects: string[] }
 export class Streams {
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #keepMs: number
   /** The names of the consumers that are known to exist, by job name. */
-  readonly #consumers = new Map<string, Promise<string>>()
-  readonly #creations = new Semaphore({ maxHolders: maxConcurrentCreations })
+  readonly #consumerNames = new Map<string, Promise<string>>()
+  readonly #creationSemaphore = new Semaphore({ maxHolders: maxConcurrentCreations })
   /** The stream for leases. It is in memory, so a server without replicas loses it when it stops. */
   #leaseStream: NewStream | undefined
   #optionalStreams: readonly NewStream[] = []
   /** The optional streams that this process uses. */
   readonly #usedStreams = new Map<OptionalStream, Promise<void>>()
   #replicas = 1
-  #restoring: Promise<void> | undefined
+  #pendingRestore: Promise<void> | undefined
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, messages: StreamClient, keepMs: number) {
     this.#nc = nc
     this.#jsm = jsm
-    this.#messages = messages
+    this.#streamClient = messages
     this.#keepMs = keepMs
-    messages.restore = () => (this.#restoring ??= this.#restore())
+    messages.restoreStreams = () => (this.#pendingRestore ??= this.#recreateStreams())
     // Watch for stream updates, because another process or an operator may add replicas at any time.
     nc.subscribe('$JS.EVENT.ADVISORY.STREAM.UPDATED.*', {
       callback: (_, { subject }) => {
         const name = subject.split('.').at(-1) as string
-        if (messages.owns(name)) this.#inspect(name).catch((error: unknown) => log('%s: %O', name, error))
+        if (messages.ownsStream(name)) this.#fetchStreamInfo(name).catch((error: unknown) => log('%s: %O', name, error))
       },
     })
   }
@@ -87,16 +87,16 @@ export class Streams {
   async prepare(replicas: number): Promise<void> {
     this.#replicas = replicas
     // Set this first to get the longer retry timeout, because the cluster may be electing a leader right now.
-    this.#messages.isReplicated ||= replicas > 1
-    for (const stream of await this.#buildStreamConfigs()) await this.#withRetry(() => this.#ensure(stream))
+    this.#streamClient.isReplicated ||= replicas > 1
+    for (const stream of await this.#buildStreamConfigs()) await this.#withRetry(() => this.#ensureStream(stream))
   }
 
   /** Creates an optional stream if it doesn't exist yet. */
   ensureOptional(kind: OptionalStream): Promise<void> {
     let used = this.#usedStreams.get(kind)
     if (used === undefined) {
-      const stream = this.#optionalStreams.find(({ name }) => name === this.#messages.stream(kind)) as NewStream
-      used = this.#withRetry(() => this.#ensure(stream))
+      const stream = this.#optionalStreams.find(({ name }) => name === this.#streamClient.streamName(kind)) as NewStream
+      used = this.#withRetry(() => this.#ensureStream(stream))
       this.#usedStreams.set(kind, used)
       used.catch(() => this.#usedStreams.delete(kind))
     }
@@ -115,11 +115,11 @@ export class Streams {
     try {
       await this.#prepareLeases()
       for (;;) {
-        const known = await this.#messages.last('leases', 'started')
+        const known = await this.#streamClient.last('leases', 'started')
         if (known !== undefined) return Number(new TextDecoder().decode(known.data))
-        await this.#messages.replayRemovals().catch((error: unknown) => log('tombstones: %O', error))
-        const last = await this.#messages.lastSequence('jobs')
-        await this.#messages.publish(['started'], Buffer.from(String(last)), {}, { lastSubjectSequence: 0 })
+        await this.#streamClient.replayRemovals().catch((error: unknown) => log('tombstones: %O', error))
+        const last = await this.#streamClient.lastSequence('jobs')
+        await this.#streamClient.publish(['started'], Buffer.from(String(last)), {}, { lastSubjectSequence: 0 })
       }
     } catch (error) {
       log('%O', error)
@@ -128,7 +128,7 @@ export class Streams {
   }
 
   /** Recreates the streams after the server has lost them, along with their consumers. */
-  async #restore(): Promise<void> {
+  async #recreateStreams(): Promise<void> {
     try {
       this.clearConsumerCache()
       await this.prepare(this.#replicas)
@@ -137,13 +137,13 @@ export class Streams {
       this.#usedStreams.clear()
       for (const kind of used) await this.ensureOptional(kind)
     } finally {
-      this.#restoring = undefined
+      this.#pendingRestore = undefined
     }
   }
 
   async #buildStreamConfigs(): Promise<NewStream[]> {
     const { RetentionPolicy, StorageType, DiscardPolicy } = await import('@nats-io/jetstream')
-    const messages = this.#messages
+    const messages = this.#streamClient
     const common = { num_replicas: this.#replicas, allow_direct: true, discard: DiscardPolicy.New }
     const last = { ...common, max_msgs_per_subject: 1, discard: DiscardPolicy.Old }
     // Outcomes and dead letters are republished for the engine's `watch` method.
@@ -154,35 +154,35 @@ export class Streams {
     const streams: NewStream[] = [
       {
         ...common,
-        name: messages.stream('jobs'),
+        name: messages.streamName('jobs'),
         subjects: [messages.subject('job', '*', '*')],
         retention: RetentionPolicy.Workqueue,
       },
       {
         ...last,
-        name: messages.stream('dead'),
+        name: messages.streamName('dead'),
         subjects: [dead],
         ...republished(dead, '{{wildcard(2)}}', '{{wildcard(1)}}'),
       },
       {
         ...last,
-        name: messages.stream('outcomes'),
+        name: messages.streamName('outcomes'),
         subjects: [outcome, messages.subject('fading', '*', '*')],
         max_age: msToNanos(Math.max(this.#keepMs, minOutcomeRetentionMs)),
         duplicate_window: msToNanos(1_000),
         ...republished(outcome, '{{wildcard(1)}}', 'done'),
       },
-      { ...last, name: messages.stream('blobs'), subjects: [messages.subject('blob', '*', '*')] },
+      { ...last, name: messages.streamName('blobs'), subjects: [messages.subject('blob', '*', '*')] },
       {
         ...last,
-        name: messages.stream('hops'),
+        name: messages.streamName('hops'),
         subjects: [messages.subject('hops', '*')],
         max_age: msToNanos(requeueCountRetentionMs),
       },
     ]
     this.#leaseStream = {
       ...last,
-      name: messages.stream('leases'),
+      name: messages.streamName('leases'),
       subjects: [messages.subject('lease', '*', '*', '*'), messages.subject('started')],
       storage: StorageType.Memory,
       max_age: msToNanos(leaseRetentionMs),
@@ -192,22 +192,22 @@ export class Streams {
     this.#optionalStreams = [
       {
         ...history,
-        name: messages.stream('locks'),
+        name: messages.streamName('locks'),
         subjects: [lock],
         max_age: msToNanos(lockRetentionMs),
         republish: { src: lock, dest: messages.subject('locked', '{{wildcard(1)}}') },
       },
-      { ...history, name: messages.stream('schedules'), subjects: [messages.subject('schedule', '*')] },
+      { ...history, name: messages.streamName('schedules'), subjects: [messages.subject('schedule', '*')] },
       {
         ...last,
-        name: messages.stream('after'),
+        name: messages.streamName('after'),
         subjects: [messages.subject('after', '*', '*')],
         max_age: msToNanos(requeueCountRetentionMs),
       },
       {
         // Values can be numerous and large, so keep their history only if the stream may be replicated.
         ...(this.#replicas > 1 || this.#nc.info?.cluster ? history : last),
-        name: messages.stream('values'),
+        name: messages.streamName('values'),
         subjects: [messages.subject('value', '*', '*')],
       },
     ]
@@ -216,19 +216,19 @@ export class Streams {
 
   async #prepareLeases(): Promise<void> {
     const leases = this.#leaseStream
-    if (leases !== undefined) await this.#withRetry(() => this.#ensure(leases))
+    if (leases !== undefined) await this.#withRetry(() => this.#ensureStream(leases))
   }
 
   #withRetry(act: () => Promise<void>): Promise<void> {
-    return this.#messages.withRetry(act, { restores: false })
+    return this.#streamClient.withRetry(act, { restores: false })
   }
 
   /** Creates a stream if it is missing, or updates it if its settings are insufficient for this queue. */
-  async #ensure(stream: NewStream): Promise<void> {
+  async #ensureStream(stream: NewStream): Promise<void> {
     const { name, republish } = stream
-    const info = await this.#inspect(name).catch((error: unknown) => {
+    const info = await this.#fetchStreamInfo(name).catch((error: unknown) => {
       if (errorCodeOf(error) !== ServerCode.noStream) throw error
-      return this.#create(stream)
+      return this.#createStream(stream)
     })
     const update = getRequiredUpdate(stream, info)
     if (update !== undefined) await this.#jsm.streams.update(name, update)
@@ -236,41 +236,41 @@ export class Streams {
     throw new TelepathineError('ERR_QUEUE', `stream ${name} must republish ${republish.src} to ${republish.dest}`)
   }
 
-  async #inspect(name: string): Promise<StreamInfo> {
+  async #fetchStreamInfo(name: string): Promise<StreamInfo> {
     const info = await this.#jsm.streams.info(name)
-    this.#messages.isReplicated ||= info.config.num_replicas > 1
+    this.#streamClient.isReplicated ||= info.config.num_replicas > 1
     return info
   }
 
-  async #create(stream: NewStream): Promise<StreamInfo> {
-    const messages = this.#messages
-    if (stream.name === messages.stream('jobs')) {
+  async #createStream(stream: NewStream): Promise<StreamInfo> {
+    const messages = this.#streamClient
+    if (stream.name === messages.streamName('jobs')) {
       // Sequence numbers restart in a new stream, so purge the data that refers to the old ones.
       for (const [kind, subject] of [
         ['hops', 'hops.*'],
         ['leases', 'started'],
       ] as const) {
         await this.#jsm.streams
-          .purge(messages.stream(kind), { filter: messages.subject(subject) })
+          .purge(messages.streamName(kind), { filter: messages.subject(subject) })
           .catch(ignoreMissingStream)
       }
     }
     await this.#jsm.streams.add(stream)
-    return this.#inspect(stream.name)
+    return this.#fetchStreamInfo(stream.name)
   }
 
   /** Makes {@link Streams.consumer} look up each consumer again, because the server may have lost them. */
   clearConsumerCache(): void {
-    this.#consumers.clear()
+    this.#consumerNames.clear()
   }
 
   /** Creates the consumer for a job name if it is missing, and resolves to the consumer's name. */
   consumer(service: string): Promise<string> {
-    let ensured = this.#consumers.get(service)
+    let ensured = this.#consumerNames.get(service)
     if (ensured === undefined) {
       ensured = this.#ensureConsumer(service)
-      this.#consumers.set(service, ensured)
-      ensured.catch(() => this.#consumers.delete(service))
+      this.#consumerNames.set(service, ensured)
+      ensured.catch(() => this.#consumerNames.delete(service))
     }
     return ensured
   }
@@ -278,15 +278,15 @@ export class Streams {
   async #ensureConsumer(service: string): Promise<string> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
     const name = createHash('sha256').update(service).digest('hex').slice(0, 32)
-    const stream = this.#messages.stream('jobs')
-    await this.#messages.withRetry(() =>
+    const stream = this.#streamClient.streamName('jobs')
+    await this.#streamClient.withRetry(() =>
       this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
         if (errorCodeOf(error) !== ServerCode.noConsumer) throw error
-        return this.#creations.run(() =>
+        return this.#creationSemaphore.run(() =>
           this.#jsm.consumers.add(stream, {
             durable_name: name,
             description: encodeName(service),
-            filter_subject: this.#messages.subject('job', encodeName(service), '*'),
+            filter_subject: this.#streamClient.subject('job', encodeName(service), '*'),
             ack_policy: AckPolicy.Explicit,
             deliver_policy: DeliverPolicy.All,
             ack_wait: msToNanos(ackWaitMs),
@@ -304,13 +304,13 @@ export class Streams {
 
   async consumerInfo(service: string): Promise<ConsumerInfo> {
     const name = await this.consumer(service)
-    return this.#messages.withRetry(() => this.#jsm.consumers.info(this.#messages.stream('jobs'), name))
+    return this.#streamClient.withRetry(() => this.#jsm.consumers.info(this.#streamClient.streamName('jobs'), name))
   }
 
   listConsumers(kind: StreamKind): Promise<ConsumerInfo[]> {
-    return this.#messages.withRetry(async () => {
+    return this.#streamClient.withRetry(async () => {
       const all: ConsumerInfo[] = []
-      for await (const info of this.#jsm.consumers.list(this.#messages.stream(kind))) all.push(info)
+      for await (const info of this.#jsm.consumers.list(this.#streamClient.streamName(kind))) all.push(info)
       return all
     })
   }
@@ -321,10 +321,10 @@ export class Streams {
    */
   async createDeadLetterCounter(name: string, service: string): Promise<ConsumerInfo> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
-    return this.#messages.withRetry(() =>
-      this.#jsm.consumers.add(this.#messages.stream('dead'), {
+    return this.#streamClient.withRetry(() =>
+      this.#jsm.consumers.add(this.#streamClient.streamName('dead'), {
         durable_name: name,
-        filter_subject: this.#messages.subject('dead', encodeName(service), '*'),
+        filter_subject: this.#streamClient.subject('dead', encodeName(service), '*'),
         ack_policy: AckPolicy.None,
         deliver_policy: DeliverPolicy.All,
       }),

@@ -12,7 +12,7 @@ import { encodeName, decodeLastToken, type Streams } from './streams.js'
  * The message format version. A message consists of a version byte, a byte that is 1 for a removal, a random ID and the
  * value.
  */
-const version = 1
+const messageFormatVersion = 1
 const headerBytes = 14
 /** Maximum number of concurrent calls. Any more would only wait at the server until their requests timed out. */
 const maxConcurrentCalls = 256
@@ -25,26 +25,29 @@ const maxPublishAttempts = 100
  * message, so that it can be conditional. With replicas, all reads go to the stream's leader.
  */
 export class StreamValues implements EngineValues {
-  readonly #messages: StreamClient
+  readonly #streamClient: StreamClient
   readonly #streams: Streams
   readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentCalls })
 
   constructor(messages: StreamClient, streams: Streams) {
-    this.#messages = messages
+    this.#streamClient = messages
     this.#streams = streams
   }
 
   get(group: string, key: string): Promise<EngineValue | undefined> {
-    return this.#call(async () => decodeMessage(await this.#current(this.#subject(group, encodeName(key)))))
+    return this.#runThrottled(async () => decodeMessage(await this.#readCurrent(this.#subject(group, encodeName(key)))))
   }
 
   all(group: string): Promise<Map<string, EngineValue>> {
-    return this.#call(async () => {
+    return this.#runThrottled(async () => {
       const values = new Map<string, EngineValue>()
-      await forEachInBatches(await this.#messages.subjects('values', this.#subject(group, '*')), async (subject) => {
-        const value = decodeMessage(await this.#current(subject))
-        if (value !== undefined) values.set(decodeLastToken(subject), value)
-      })
+      await forEachInBatches(
+        await this.#streamClient.subjects('values', this.#subject(group, '*')),
+        async (subject) => {
+          const value = decodeMessage(await this.#readCurrent(subject))
+          if (value !== undefined) values.set(decodeLastToken(subject), value)
+        },
+      )
       return values
     })
   }
@@ -54,14 +57,14 @@ export class StreamValues implements EngineValues {
    * subjects, so each value is read too.
    */
   keys(group: string, after: string, limit: number): Promise<string[]> {
-    return this.#call(async () => {
+    return this.#runThrottled(async () => {
       const start = this.#subject(group, encodeName(after))
-      const all = await this.#messages.subjects('values', this.#subject(group, '*'))
+      const all = await this.#streamClient.subjects('values', this.#subject(group, '*'))
       const subjects = all.filter((subject) => after === '' || subject > start).sort()
       const keys: string[] = []
       for (let at = 0; at < subjects.length && keys.length < limit; at += maxConcurrentRequests) {
         const batch = subjects.slice(at, at + maxConcurrentRequests)
-        const values = await Promise.all(batch.map(async (subject) => decodeMessage(await this.#current(subject))))
+        const values = await Promise.all(batch.map(async (subject) => decodeMessage(await this.#readCurrent(subject))))
         keys.push(...batch.filter((_, i) => values[i] !== undefined).map(decodeLastToken))
       }
       return keys.slice(0, limit)
@@ -69,30 +72,30 @@ export class StreamValues implements EngineValues {
   }
 
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
-    return this.#call(() => this.#replace(this.#subject(group, encodeName(key)), revision, bytes))
+    return this.#runThrottled(() => this.#replace(this.#subject(group, encodeName(key)), revision, bytes))
   }
 
   async #replace(subject: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
     // Read before creating a value, because a cluster accepts any first message, so blind attempts would push the
     // current value out of the subject's history.
-    const readsFirst = revision === 0 && (bytes === undefined || this.#messages.isReplicated)
+    const readsFirst = revision === 0 && (bytes === undefined || this.#streamClient.isReplicated)
     for (let tries = 0; tries < maxPublishAttempts; tries++) {
       let after = revision
       if (tries > 0 || readsFirst) {
-        const current = await this.#current(subject)
+        const current = await this.#readCurrent(subject)
         if ((decodeMessage(current)?.revision ?? 0) !== revision) return undefined
         if (revision === 0 && bytes === undefined) return 0
         after = current.last
       }
-      const seq = await this.#publish(subject, encodeMessage(bytes), after)
+      const seq = await this.#compareAndSet(subject, encodeMessage(bytes), after)
       if (seq !== undefined) return bytes === undefined ? 0 : seq
     }
     throw new TelepathineError('ERR_QUEUE', `JetStream rejected a value ${maxPublishAttempts} times`)
   }
 
   /** Publishes a write. Resolves to its sequence number, or to undefined if it certainly didn't take effect. */
-  async #publish(subject: string, message: Buffer, after: number): Promise<number | undefined> {
-    const messages = this.#messages
+  async #compareAndSet(subject: string, message: Buffer, after: number): Promise<number | undefined> {
+    const messages = this.#streamClient
     let tries = 0
     const seq = await messages.withRetry(() => {
       tries++
@@ -110,31 +113,31 @@ export class StreamValues implements EngineValues {
     return message.subarray(0, headerBytes).equals(first.data.subarray(0, headerBytes)) ? first.seq : undefined
   }
 
-  #call<T>(act: () => Promise<T>): Promise<T> {
+  #runThrottled<T>(act: () => Promise<T>): Promise<T> {
     return this.#semaphore.run(async () => {
       await this.#streams.ensureOptional('values')
       return act()
     })
   }
 
-  #current(subject: string): Promise<CurrentMessage> {
-    return this.#messages.current('values', subject)
+  #readCurrent(subject: string): Promise<CurrentMessage> {
+    return this.#streamClient.current('values', subject)
   }
 
   #subject(group: string, token: string): string {
-    return this.#messages.subject('value', encodeName(group), token)
+    return this.#streamClient.subject('value', encodeName(group), token)
   }
 }
 
 function encodeMessage(bytes: Uint8Array | undefined): Buffer {
-  const head = [Uint8Array.of(version, bytes === undefined ? 1 : 0), randomBytes(headerBytes - 2)]
+  const head = [Uint8Array.of(messageFormatVersion, bytes === undefined ? 1 : 0), randomBytes(headerBytes - 2)]
   return Buffer.concat(bytes === undefined ? head : [...head, bytes])
 }
 
 /** @throws TelepathineError `ERR_QUEUE` if a later release stored the value */
 function decodeMessage({ seq, data }: CurrentMessage): EngineValue | undefined {
   if (data === undefined) return undefined
-  if (data[0] !== version) {
+  if (data[0] !== messageFormatVersion) {
     throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
   }
   // The value is copied, because a view would send the connection's whole buffer to the peer's thread.

@@ -48,10 +48,10 @@ export class StreamWaits {
       async (token) => {
         let status = await this.#dependencyStatus(token)
         if (status === 'open' || status === 'dead') {
-          await this.#store(token, id, emptyBytes)
-          status = (await this.#finalStatus(token)) ?? status
+          await this.#storeLink(token, id, emptyBytes)
+          status = (await this.#getFinalStatus(token)) ?? status
         }
-        if (status === 'failed') await this.#store('failed', id, Buffer.from(token))
+        if (status === 'failed') await this.#storeLink('failed', id, Buffer.from(token))
         if (status === 'unknown') unknown ??= token
       },
     )
@@ -65,7 +65,7 @@ export class StreamWaits {
   async check(waiter: DependentJob): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
     const id = getWaiterId(waiter)
     const links = await this.#listLinks(id)
-    return { readiness: await this.#check(id, links), wasWaiting: links.length > 0 }
+    return { readiness: await this.#checkLinks(id, links), wasWaiting: links.length > 0 }
   }
 
   /**
@@ -78,14 +78,14 @@ export class StreamWaits {
       messages.subjects('after', messages.subject('after', job.token, '*')),
       this.#listLinks(id),
     ])
-    if (links.length + own.length === 0 || (await this.#finalStatus(job.token)) !== 'failed') return
+    if (links.length + own.length === 0 || (await this.#getFinalStatus(job.token)) !== 'failed') return
     await forEachInBatches(links, (link) =>
-      this.#store('failed', link.split('.').at(-1) as string, Buffer.from(job.token)),
+      this.#storeLink('failed', link.split('.').at(-1) as string, Buffer.from(job.token)),
     )
     if (own.length > 0) await messages.purge('after', messages.subject('after', '*', id))
   }
 
-  async #check(id: string, links: readonly string[]): Promise<Readiness> {
+  async #checkLinks(id: string, links: readonly string[]): Promise<Readiness> {
     const { messages } = this.#deps
     const failure = links.includes('failed') && (await messages.last('after', 'after', 'failed', id))
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
@@ -107,7 +107,7 @@ export class StreamWaits {
     const { messages } = this.#deps
     const status = await this.#dependencyStatus(token)
     if (status === 'open') return 'waits'
-    if (status === 'failed') await this.#store('failed', id, Buffer.from(token))
+    if (status === 'failed') await this.#storeLink('failed', id, Buffer.from(token))
     if (status === 'failed' || status === 'dead') return { failed: token }
     await messages.purge('after', messages.subject('after', token, id))
     return 'ready'
@@ -122,12 +122,12 @@ export class StreamWaits {
     if (await isUnfinished(token)) return 'open'
     const letter = await messages.last('dead', 'dead', '*', token)
     return (
-      (await this.#finalStatus(token)) ??
+      (await this.#getFinalStatus(token)) ??
       (letter !== undefined ? 'dead' : (await isUnfinished(token)) ? 'open' : 'unknown')
     )
   }
 
-  async #finalStatus(token: string): Promise<DependencyStatus | undefined> {
+  async #getFinalStatus(token: string): Promise<DependencyStatus | undefined> {
     const { messages } = this.#deps
     const outcome = await messages.last('outcomes', 'outcome', token)
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
@@ -140,7 +140,7 @@ export class StreamWaits {
     return subjects.map((subject) => subject.split('.').at(-2) as string)
   }
 
-  async #store(what: string, id: string, bytes: Uint8Array): Promise<void> {
+  async #storeLink(what: string, id: string, bytes: Uint8Array): Promise<void> {
     const { messages, streams } = this.#deps
     await streams.ensureOptional('after')
     await messages.publish(['after', what, id], bytes)

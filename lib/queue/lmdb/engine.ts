@@ -109,8 +109,8 @@ class DirectoryHost implements EmbeddedHost {
   }
 
   async transaction(act: () => void): Promise<void> {
-    await this.#reopen()
-    return this.#gate.run(() => this.table.transaction(act)).finally(() => void this.#reopen())
+    await this.#reopenIfFailed()
+    return this.#gate.run(() => this.table.transaction(act)).finally(() => void this.#reopenIfFailed())
   }
 
   refresh(): void {
@@ -122,7 +122,7 @@ class DirectoryHost implements EmbeddedHost {
   }
 
   onReadError(): void {
-    void this.#reopen()
+    void this.#reopenIfFailed()
   }
 
   notify(lines: readonly string[]): void {
@@ -141,7 +141,7 @@ class DirectoryHost implements EmbeddedHost {
   }
 
   /** Reopens the environment if LMDB has failed. If that fails too, the next read or write retries it. */
-  async #reopen(): Promise<void> {
+  async #reopenIfFailed(): Promise<void> {
     try {
       await this.table.reopen((act) => this.#siblings.openCoordinator.runExclusive(act))
     } catch (error) {

@@ -25,13 +25,13 @@ type RunExclusive = <T>(act: () => T) => Promise<T>
  * happens when a copy-on-write file system is full. The environment must then be reopened.
  */
 export class Environment implements Table {
-  readonly #open: () => Database
+  readonly #openDatabase: () => Database
   #database: Database
   /** The current transaction, or the last one. */
   #lastTransaction: Promise<unknown> = Promise.resolve()
   /** The error that made LMDB unusable, or undefined while it works. */
   #fatalError: TelepathineError | undefined
-  #reopening: Promise<void> | undefined
+  #pendingReopen: Promise<void> | undefined
   /** The in-flight backups. LMDB crashes the process if the database is closed during one. */
   readonly #backups = new Set<Promise<void>>()
   #isClosed = false
@@ -42,7 +42,7 @@ export class Environment implements Table {
   #canJoinBatches: boolean | undefined
 
   constructor(open: () => Database) {
-    this.#open = open
+    this.#openDatabase = open
     this.#database = open()
   }
 
@@ -112,13 +112,13 @@ export class Environment implements Table {
   /** Reopens the environment if LMDB has failed. */
   reopen(runExclusive: RunExclusive): Promise<void> {
     if (this.#fatalError === undefined) return Promise.resolve()
-    return (this.#reopening ??= this.#reopen(runExclusive).finally(() => (this.#reopening = undefined)))
+    return (this.#pendingReopen ??= this.#reopen(runExclusive).finally(() => (this.#pendingReopen = undefined)))
   }
 
   /** Closes the environment, after waiting for any backups that have started copying. */
   async close(): Promise<void> {
     this.#isClosed = true
-    await this.#reopening?.catch(() => undefined)
+    await this.#pendingReopen?.catch(() => undefined)
     await this.#closeDatabase()
   }
 
@@ -152,7 +152,7 @@ export class Environment implements Table {
 
   async #reopen(runExclusive: RunExclusive): Promise<void> {
     await this.#closeDatabase()
-    this.#database = await runExclusive(this.#open)
+    this.#database = await runExclusive(this.#openDatabase)
     this.#fatalError = undefined
   }
 

@@ -17,8 +17,8 @@ export interface LivenessLocks {
  * The open(2) flags O_SHLOCK and O_EXLOCK, which take a lock like flock(2). They have the same values on all of these
  * platforms, but Node.js doesn't define them.
  */
-const sharedLock = 0x10
-const exclusiveLock = 0x20
+const sharedLockFlag = 0x10
+const exclusiveLockFlag = 0x20
 const bsdPlatforms: readonly string[] = ['darwin', 'freebsd', 'netbsd', 'openbsd']
 
 /** The error codes from a file system that doesn't support locks. */
@@ -34,7 +34,7 @@ export function createLivenessLocks(
   return {
     hold(socket) {
       try {
-        const file = open(`${socket}.lock`, O_RDONLY | O_CREAT | O_NONBLOCK | exclusiveLock)
+        const file = open(`${socket}.lock`, O_RDONLY | O_CREAT | O_NONBLOCK | exclusiveLockFlag)
         return () => {
           removeLockFile(socket)
           closeSync(file)
@@ -46,7 +46,7 @@ export function createLivenessLocks(
     },
     isHeld(socket) {
       try {
-        closeSync(open(`${socket}.lock`, O_RDONLY | O_NONBLOCK | sharedLock))
+        closeSync(open(`${socket}.lock`, O_RDONLY | O_NONBLOCK | sharedLockFlag))
       } catch (error) {
         // Processes on earlier releases have no lock file. Any other error, such as EMFILE, proves nothing.
         const { code } = error as NodeJS.ErrnoException

@@ -34,17 +34,17 @@ export class SiblingProcesses {
   /** The open connections, by sibling process ID. */
   readonly #connections = new Map<string, Set<Socket>>()
   /** Connections on which the other process hasn't sent its ID yet. */
-  readonly #unidentified = new Set<Socket>()
+  readonly #unidentifiedSockets = new Set<Socket>()
   /** Connections on which notices were dropped because the other process wasn't reading. */
-  readonly #missedNotices = new Set<Socket>()
+  readonly #socketsWithDroppedNotices = new Set<Socket>()
   readonly #timers = new Set<NodeJS.Timeout>()
-  readonly #locks: LivenessLocks | undefined
-  #unlock: (() => void) | undefined
+  readonly #livenessLocks: LivenessLocks | undefined
+  #releaseLivenessLock: (() => void) | undefined
   #isClosed = false
 
   /** @param dir the queue's directory, whose path must be the same in all processes */
   constructor(dir: string, gate: TransactionGate, locks = createLivenessLocks()) {
-    this.#locks = locks
+    this.#livenessLocks = locks
     this.sockets = openSocketDirectory(dir, this.id)
     this.openCoordinator = new OpenCoordinator(this.sockets, this.id, gate)
     this.#server = createServer((socket) => this.#accept(socket))
@@ -52,7 +52,7 @@ export class SiblingProcesses {
   }
 
   async listen(): Promise<void> {
-    this.#unlock = this.#locks?.hold(this.sockets.addressOf(this.id))
+    this.#releaseLivenessLock = this.#livenessLocks?.hold(this.sockets.addressOf(this.id))
     await new Promise<void>((resolve, reject) => {
       this.#server.once('error', reject)
       this.#server.listen(this.sockets.addressOf(this.id), () => resolve())
@@ -73,7 +73,7 @@ export class SiblingProcesses {
   notify(text: string): void {
     for (const [socket] of this.#connections.values()) {
       if (socket === undefined) continue
-      if (socket.writableLength > maxBufferedBytes) this.#missedNotices.add(socket)
+      if (socket.writableLength > maxBufferedBytes) this.#socketsWithDroppedNotices.add(socket)
       else socket.write(text)
     }
   }
@@ -82,29 +82,29 @@ export class SiblingProcesses {
     this.#isClosed = true
     for (const timer of this.#timers) clearTimeout(timer)
     for (const sockets of this.#connections.values()) for (const socket of sockets) socket.destroy()
-    for (const socket of this.#unidentified) socket.destroy()
-    this.#unlock?.()
-    this.#unlock = undefined
+    for (const socket of this.#unidentifiedSockets) socket.destroy()
+    this.#releaseLivenessLock?.()
+    this.#releaseLivenessLock = undefined
     // Closing the server removes its socket file, so the socket addresses must stay valid until then.
     this.#server.close(() => this.sockets.close())
   }
 
   #accept(socket: Socket): void {
-    this.#unidentified.add(socket)
+    this.#unidentifiedSockets.add(socket)
     socket.unref()
     let siblingId: string | undefined
     socket.on('close', () => {
-      this.#unidentified.delete(socket)
+      this.#unidentifiedSockets.delete(socket)
       if (siblingId !== undefined) this.#onDisconnect(siblingId, socket)
     })
     readLines(socket, (line) => {
       if (siblingId !== undefined) return this.#listener?.onNotice(line)
       const [command, id = '', pid, namespace] = line.split(' ')
-      if (!isId(id)) return void socket.destroy()
+      if (!isProcessId(id)) return void socket.destroy()
       if (command === 'open') return this.openCoordinator.handleOpenRequest(id, socket, pid, namespace)
       if (command !== 'hello') return void socket.destroy()
       siblingId = id
-      this.#unidentified.delete(socket)
+      this.#unidentifiedSockets.delete(socket)
       this.#onConnect(siblingId, socket)
       // Both processes must recheck the queue, because either may have sent notices before they were connected.
       socket.write(`${recheckNotice}\n`)
@@ -126,7 +126,8 @@ export class SiblingProcesses {
       if (isConnected || this.#isClosed) return
       // No other process ever listens on this socket, so a refused connection means that its owner is gone.
       const isRefused = code === 'ECONNREFUSED' || code === 'ENOENT'
-      if (isRefused && !this.#locks?.isHeld(this.sockets.addressOf(id))) return this.#listener?.onProcessDied(id)
+      if (isRefused && !this.#livenessLocks?.isHeld(this.sockets.addressOf(id)))
+        return this.#listener?.onProcessDied(id)
       log('neighbour %s: %s', id, code)
       const timer = setTimeout(() => {
         this.#timers.delete(timer)
@@ -142,13 +143,13 @@ export class SiblingProcesses {
     if (sockets === undefined) this.#connections.set(id, new Set([socket]))
     else sockets.add(socket)
     socket.on('drain', () => {
-      if (this.#missedNotices.delete(socket)) socket.write(`${recheckNotice}\n`)
+      if (this.#socketsWithDroppedNotices.delete(socket)) socket.write(`${recheckNotice}\n`)
     })
   }
 
   #onDisconnect(id: string, socket: Socket): void {
     const sockets = this.#connections.get(id)
-    this.#missedNotices.delete(socket)
+    this.#socketsWithDroppedNotices.delete(socket)
     sockets?.delete(socket)
     // If another connection remains, request a recheck on it, because the sibling may have missed the last notices on
     // this one.
@@ -160,6 +161,6 @@ export class SiblingProcesses {
   }
 }
 
-function isId(text: string): boolean {
+function isProcessId(text: string): boolean {
   return /^[\w.]{12}$/.test(text)
 }

@@ -30,7 +30,7 @@ const initialPollMs = 0.02
 /**
  * Flags for a transaction that is neither abortable nor committed immediately, so that it becomes part of the batch.
  */
-const joinFlags = 0 as TransactionFlags
+const joinBatchFlags = 0 as TransactionFlags
 /** A key that no row has. */
 const nonexistentKey = ['absent']
 /** The key of the counter that each test write increments. */
@@ -86,7 +86,7 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
     // Catch errors here, because one that escaped from the callback would leave the batch's promise unhandled.
     try {
       outcome = hasLockWithin(database, waitMs)
-      if (outcome) database.transactionSync(act, joinFlags)
+      if (outcome) database.transactionSync(act, joinBatchFlags)
     } catch (error) {
       outcome = { error }
     }

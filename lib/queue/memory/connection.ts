@@ -1,4 +1,4 @@
-import { refTimers } from '../../common/async/timers.js'
+import { createRefTimers } from '../../common/async/timers.js'
 import { deferred, raceTimeout } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -45,7 +45,7 @@ export class MemoryConnection implements EmbeddedHost {
   readonly clock: Clock
   readonly engine: Engine
   readonly #deps: ConnectionDeps
-  readonly #embedded: EmbeddedEngine
+  readonly #embeddedEngine: EmbeddedEngine
   /** Callbacks that cut a simulated delay short. */
   readonly #delayCancellers = new Set<() => void>()
   #isClosing = false
@@ -57,8 +57,8 @@ export class MemoryConnection implements EmbeddedHost {
     this.table = store.table
     this.process = store.registerProcess()
     this.clock = clock
-    this.#embedded = new EmbeddedEngine(this, store.keepMs)
-    this.engine = this.#withFaults(this.#embedded)
+    this.#embeddedEngine = new EmbeddedEngine(this, store.keepMs)
+    this.engine = this.#withFaults(this.#embeddedEngine)
     store.connections.add(this)
   }
 
@@ -97,7 +97,7 @@ export class MemoryConnection implements EmbeddedHost {
 
   #notifyOthers(report: (other: EmbeddedEngine) => void): void {
     for (const other of this.#deps.store.connections) {
-      if (other !== this) other.clock.soon(() => other.#isCrashed || report(other.#embedded))
+      if (other !== this) other.clock.soon(() => other.#isCrashed || report(other.#embeddedEngine))
     }
   }
 
@@ -107,7 +107,7 @@ export class MemoryConnection implements EmbeddedHost {
     if (longest > 0 && !this.#isClosing) {
       const { promise: cutShort, resolve: end } = deferred()
       this.#delayCancellers.add(end)
-      await raceTimeout(refTimers(this.clock), shortest + random.unit() * (longest - shortest), cutShort)
+      await raceTimeout(createRefTimers(this.clock), shortest + random.unit() * (longest - shortest), cutShort)
       this.#delayCancellers.delete(end)
     }
     if (this.#isCrashed) await hangForever()

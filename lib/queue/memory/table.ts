@@ -14,20 +14,20 @@ export class MemoryTable implements Table {
   readonly #blocks: Row[][] = []
 
   get(key: KeyPart[]): unknown {
-    const [block, at] = this.#find(key)
+    const [block, at] = this.#findPosition(key)
     const row = this.#blocks[block]?.[at]
-    return row !== undefined && compare(row.key, key) === 0 ? cloneValue(row.value) : undefined
+    return row !== undefined && compareKeys(row.key, key) === 0 ? cloneValue(row.value) : undefined
   }
 
   put(key: KeyPart[], value: unknown): void {
-    const [block, at] = this.#find(key)
+    const [block, at] = this.#findPosition(key)
     const rows = (this.#blocks[block] ??= [])
     rows.splice(at, hasKeyAt(rows, at, key) ? 1 : 0, { key, value: cloneValue(value) })
     if (rows.length > maxBlockRows) this.#blocks.splice(block + 1, 0, rows.splice(maxBlockRows / 2))
   }
 
   remove(key: KeyPart[]): void {
-    const [block, at] = this.#find(key)
+    const [block, at] = this.#findPosition(key)
     const rows = this.#blocks[block]
     if (rows === undefined || !hasKeyAt(rows, at, key)) return
     rows.splice(at, 1)
@@ -37,20 +37,20 @@ export class MemoryTable implements Table {
   *getRange({ start, end, limit = Infinity, reverse = false }: TableRange): Iterable<Row> {
     let left = limit
     for (const { key, value } of reverse ? this.#descendFrom(start) : this.#ascendFrom(start)) {
-      if (left-- <= 0 || (reverse ? compare(end, key) : compare(key, end)) >= 0) return
+      if (left-- <= 0 || (reverse ? compareKeys(end, key) : compareKeys(key, end)) >= 0) return
       yield { key, value: cloneValue(value) }
     }
   }
 
   *#ascendFrom(start: KeyPart[]): Iterable<Row> {
-    for (let [block, at] = this.#find(start); block < this.#blocks.length; block++, at = 0) {
+    for (let [block, at] = this.#findPosition(start); block < this.#blocks.length; block++, at = 0) {
       for (const rows = this.#blocks[block] as Row[]; at < rows.length; at++) yield rows[at] as Row
     }
   }
 
   *#descendFrom(start: KeyPart[]): Iterable<Row> {
-    for (let [block] = this.#find(start); block >= 0; block--) {
-      yield* this.#blocks[block]?.filter(({ key }) => compare(key, start) <= 0).reverse() ?? []
+    for (let [block] = this.#findPosition(start); block >= 0; block--) {
+      yield* this.#blocks[block]?.filter(({ key }) => compareKeys(key, start) <= 0).reverse() ?? []
     }
   }
 
@@ -58,17 +58,20 @@ export class MemoryTable implements Table {
    * Returns the position of the first row that doesn't sort before `key`, or the end of the last block if there is
    * none.
    */
-  #find(key: KeyPart[]): [block: number, at: number] {
+  #findPosition(key: KeyPart[]): [block: number, at: number] {
     const blocks = this.#blocks
-    const block = lowerBound(blocks.length - 1, (at) => compare(((blocks[at] as Row[]).at(-1) as Row).key, key) >= 0)
+    const block = lowerBound(
+      blocks.length - 1,
+      (at) => compareKeys(((blocks[at] as Row[]).at(-1) as Row).key, key) >= 0,
+    )
     const rows = blocks[block] ?? []
-    return [block, lowerBound(rows.length, (at) => compare((rows[at] as Row).key, key) >= 0)]
+    return [block, lowerBound(rows.length, (at) => compareKeys((rows[at] as Row).key, key) >= 0)]
   }
 }
 
 function hasKeyAt(rows: readonly Row[], at: number, key: KeyPart[]): boolean {
   const row = rows[at]
-  return row !== undefined && compare(row.key, key) === 0
+  return row !== undefined && compareKeys(row.key, key) === 0
 }
 
 /** Finds the first index below `end` that matches, by binary search. Returns `end` if none does. */
@@ -83,7 +86,7 @@ function lowerBound(end: number, matches: (at: number) => boolean): number {
 }
 
 /** Compares two keys. Numbers sort before strings, and a key sorts before longer keys that start with it. */
-function compare(a: readonly KeyPart[], b: readonly KeyPart[]): number {
+function compareKeys(a: readonly KeyPart[], b: readonly KeyPart[]): number {
   for (let at = 0; at < Math.min(a.length, b.length); at++) {
     const one = a[at] as KeyPart
     const other = b[at] as KeyPart

@@ -52,7 +52,7 @@ export class BatchRunner {
   readonly participants: BatchParticipant[] = []
   readonly #deps: BatchRunnerDeps
   #batchNumber = 0
-  #running: Promise<void> | undefined
+  #runLoop: Promise<void> | undefined
   #isDue = false
   #isReconcileDue = true
   #isSweepDue = false
@@ -78,7 +78,7 @@ export class BatchRunner {
   /** Schedules a batch. */
   request(): void {
     this.#isDue = true
-    if (!this.#isClosed) this.#running ??= this.#run()
+    if (!this.#isClosed) this.#runLoop ??= this.#run()
   }
 
   reconcile(): void {
@@ -90,7 +90,7 @@ export class BatchRunner {
   async close(why: Error): Promise<void> {
     this.#isClosed = true
     this.#cancelTick?.()
-    await this.#running
+    await this.#runLoop
     for (const participant of this.participants) participant.onBatchFailed(why)
     this.#cancelReconcile?.()
   }
@@ -103,7 +103,7 @@ export class BatchRunner {
       (await this.#runBatch()) &&
       ((this.#isDue && !this.#isClosed) || this.participants.some(({ isDue }) => isDue))
     )
-    this.#running = undefined
+    this.#runLoop = undefined
   }
 
   /** Runs one batch, and resolves to whether another may follow immediately. */

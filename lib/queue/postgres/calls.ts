@@ -81,7 +81,7 @@ export function takeFirst<Item>(items: Iterable<Item>, count: number): Item[] {
  *
  * @param run resolves to the results for the first items. Any remaining items go into a later statement.
  */
-export function batched<Item, Result>(
+export function createBatchedFunction<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,
 ): (item: Item, size?: number, group?: string) => Promise<Result> {
   /** The groups in round-robin order. A group stays in the map while its statement runs. */

@@ -16,12 +16,12 @@ export const statementTimeoutMs = 5_000
 /** How long to wait for the server to confirm that a connection is closed. */
 const closeTimeoutMs = 1_000
 
-export const insufficientPrivilege = '42501'
+export const insufficientPrivilegeCode = '42501'
 
 /** Resolves to undefined instead of rejecting if the role lacks a privilege. */
 export function ignorePermissionError<T>(response: Promise<T>): Promise<T | undefined> {
   return response.catch((error: unknown) =>
-    errorCodeOf(error) === insufficientPrivilege ? undefined : Promise.reject(error),
+    errorCodeOf(error) === insufficientPrivilegeCode ? undefined : Promise.reject(error),
   )
 }
 

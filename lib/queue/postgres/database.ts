@@ -13,8 +13,8 @@ const longStatementTimeoutMs = 30_000
 /** A statement's timeout grows by 1 ms for every this many bytes of arguments. */
 const bytesPerTimeoutMs = 1_000
 
-const deadlock = '40P01'
-const serializationFailure = '40001'
+const deadlockCode = '40P01'
+const serializationFailureCode = '40001'
 /** The idle timeout releases the row locks of a process that stalls before its commit. */
 const idleTimeoutSql = `set local idle_in_transaction_session_timeout = ${statementTimeoutMs}`
 const beginSql = `begin isolation level read committed; ${idleTimeoutSql}`
@@ -40,19 +40,19 @@ export interface SqlClient {
 /** Calls the schema's SQL functions through one statement scheduler. All failures are reported as `ERR_QUEUE`. */
 export class Database {
   readonly #scheduler: StatementScheduler
-  readonly #installed: SchemaInfo
+  readonly #schemaInfo: SchemaInfo
   /** Whether the default isolation level is stricter than `read committed`, which the SQL functions require. */
   #hasStricterIsolation: boolean
 
   constructor(scheduler: StatementScheduler, installed: SchemaInfo, hasStricterIsolation: boolean) {
     this.#scheduler = scheduler
-    this.#installed = installed
+    this.#schemaInfo = installed
     this.#hasStricterIsolation = hasStricterIsolation
   }
 
   /** The version of the SQL functions that this process calls. */
   get version(): number {
-    return this.#installed.version
+    return this.#schemaInfo.version
   }
 
   /**
@@ -60,7 +60,7 @@ export class Database {
    * for the schema.
    */
   select(kind: string, text: string): ReturnType<Query> {
-    const statement = text.replaceAll('@', this.#installed.schema)
+    const statement = text.replaceAll('@', this.#schemaInfo.schema)
     return runReadOnly(() => this.#scheduler.use(kind, statementTimeoutMs, ({ query }) => query(statement)))
   }
 
@@ -71,7 +71,7 @@ export class Database {
 
   /** Calls a paginated SQL function, and resolves to the rows of all pages. Other calls can run between pages. */
   async pages<Row>(name: string, args: object): Promise<Row[]> {
-    const timeoutMs = this.#installed.version === 1 ? longStatementTimeoutMs : statementTimeoutMs
+    const timeoutMs = this.#schemaInfo.version === 1 ? longStatementTimeoutMs : statementTimeoutMs
     const rows: Row[] = []
     for (let next: object | undefined = { ...args, is_paged: true }; next !== undefined;) {
       const page: (Row | NextPage)[] = await this.#call(name, next, undefined, timeoutMs)
@@ -82,18 +82,18 @@ export class Database {
   }
 
   async #call<Row>(name: string, args: unknown, payload: Uint8Array | undefined, timeoutMs: number): Promise<Row[]> {
-    const { schema, version } = this.#installed
+    const { schema, version } = this.#schemaInfo
     const json = JSON.stringify(args)
     const values = [json, payload && Buffer.from(payload.buffer, payload.byteOffset, payload.length)]
     const run = async (query: Query): Promise<string> => {
       try {
-        if (version === 1) return await this.#callFirstVersion(query, name, values)
+        if (version === 1) return await this.#callV1Function(query, name, values)
         return String((await query(`call ${schema}.call_${version}('${name}', $1, $2, null)`, values))[0]?.[0])
       } catch (error) {
         // A serialization failure and a deadlock both roll the statement back, so it is safe to retry.
-        if (errorCodeOf(error) === serializationFailure && !this.#hasStricterIsolation)
+        if (errorCodeOf(error) === serializationFailureCode && !this.#hasStricterIsolation)
           this.#hasStricterIsolation = true
-        else if (errorCodeOf(error) !== deadlock) throw error
+        else if (errorCodeOf(error) !== deadlockCode) throw error
         log('retrying %s: %O', name, error)
         return run(query)
       }
@@ -109,8 +109,8 @@ export class Database {
    * Calls a function in the schema of release 1.2.0, which has neither a procedure that sets the isolation level nor a
    * `renew` function.
    */
-  async #callFirstVersion(query: Query, name: string, values: unknown[]): Promise<string> {
-    const { schema } = this.#installed
+  async #callV1Function(query: Query, name: string, values: unknown[]): Promise<string> {
+    const { schema } = this.#schemaInfo
     const hasStricterIsolation = this.#hasStricterIsolation
     if (hasStricterIsolation) await query(beginSql)
     try {
@@ -121,7 +121,8 @@ export class Database {
       return `[${rows.join()}]`
     } catch (error) {
       // Roll back, because the connection stays in use after these two errors.
-      if (hasStricterIsolation && (errorCodeOf(error) === deadlock || isReadOnlyError(error))) await query('rollback')
+      if (hasStricterIsolation && (errorCodeOf(error) === deadlockCode || isReadOnlyError(error)))
+        await query('rollback')
       throw error
     }
   }

@@ -51,34 +51,34 @@ export function assertDedupeSupported({ version, schema }: SchemaInfo): void {
  */
 export class PendingDedupedJobs implements BatchParticipant {
   readonly #runner: BatchRunner
-  readonly #byId = new Map<string, IdCalls>()
-  readonly #due = new Set<IdCalls>()
+  readonly #callsByDedupeId = new Map<string, IdCalls>()
+  readonly #readyToSend = new Set<IdCalls>()
   /** The IDs that another transaction has locked, each with a function that cancels its retry timer. */
   readonly #retryTimers = new Map<IdCalls, () => void>()
-  #sent: readonly SentCalls[] = []
+  #sentCalls: readonly SentCalls[] = []
 
   constructor(runner: BatchRunner) {
     this.#runner = runner
   }
 
   get isDue(): boolean {
-    return this.#due.size > 0
+    return this.#readyToSend.size > 0
   }
 
   add(job: DedupedJob): Promise<string> {
     const { id } = job
-    const waiting = this.#byId.get(id) ?? { id, calls: [], retryDelayMs: 0 }
-    if (waiting.calls.length === 0) this.#due.add(waiting)
-    this.#byId.set(id, waiting)
+    const waiting = this.#callsByDedupeId.get(id) ?? { id, calls: [], retryDelayMs: 0 }
+    if (waiting.calls.length === 0) this.#readyToSend.add(waiting)
+    this.#callsByDedupeId.set(id, waiting)
     this.#runner.request()
     return new Promise((resolve, reject) => waiting.calls.push({ item: job, resolve, reject }))
   }
 
   contribute(args: BatchArguments): (events: BatchEvents) => void {
     const sent: SentCalls[] = []
-    this.#sent = sent
+    this.#sentCalls = sent
     let bytes = 0
-    for (const waiting of this.#due) {
+    for (const waiting of this.#readyToSend) {
       const merged = mergeCalls(waiting.calls)
       bytes += jsonOverheadBytes + 2 * (merged.job.bytes.length + merged.job.service.length)
       if (sent.length === maxIdsPerBatch || (sent.length > 0 && bytes > maxArgumentBytes)) break
@@ -88,32 +88,32 @@ export class PendingDedupedJobs implements BatchParticipant {
     return ({ deduped = [] }) => {
       for (const [at, token] of deduped) {
         const { waiting, count } = sent[at] as SentCalls
-        this.#due.delete(waiting)
+        this.#readyToSend.delete(waiting)
         if (token === null) this.#scheduleRetry(waiting)
-        else for (const { resolve } of this.#remove(waiting, count)) resolve(token)
+        else for (const { resolve } of this.#removeCalls(waiting, count)) resolve(token)
       }
     }
   }
 
   onBatchFailed(error: unknown): void {
     const { isUnsent, isTransient } = getFailureInfo(error)
-    const sent = isUnsent ? [] : this.#sent
+    const sent = isUnsent ? [] : this.#sentCalls
     for (const { waiting, count } of sent) {
-      this.#due.delete(waiting)
-      for (const { reject } of this.#remove(waiting, count)) reject(error)
+      this.#readyToSend.delete(waiting)
+      for (const { reject } of this.#removeCalls(waiting, count)) reject(error)
     }
     if (isTransient) return
     const forWaiting = markUnsent(error)
     for (const cancelTimer of this.#retryTimers.values()) cancelTimer()
-    for (const { calls } of this.#byId.values()) for (const { reject } of calls) reject(forWaiting)
-    for (const each of [this.#byId, this.#due, this.#retryTimers]) each.clear()
+    for (const { calls } of this.#callsByDedupeId.values()) for (const { reject } of calls) reject(forWaiting)
+    for (const each of [this.#callsByDedupeId, this.#readyToSend, this.#retryTimers]) each.clear()
   }
 
-  #remove(waiting: IdCalls, count: number): IdCalls['calls'] {
+  #removeCalls(waiting: IdCalls, count: number): IdCalls['calls'] {
     const removed = waiting.calls.splice(0, count)
     waiting.retryDelayMs = 0
-    if (waiting.calls.length > 0) this.#due.add(waiting)
-    else this.#byId.delete(waiting.id)
+    if (waiting.calls.length > 0) this.#readyToSend.add(waiting)
+    else this.#callsByDedupeId.delete(waiting.id)
     return removed
   }
 
@@ -121,7 +121,7 @@ export class PendingDedupedJobs implements BatchParticipant {
     waiting.retryDelayMs = nextLockRetryMs(waiting.retryDelayMs, this.#retryTimers.size)
     const cancelTimer = refSystemTimers.after(waiting.retryDelayMs, () => {
       this.#retryTimers.delete(waiting)
-      this.#due.add(waiting)
+      this.#readyToSend.add(waiting)
       this.#runner.request()
     })
     this.#retryTimers.set(waiting, cancelTimer)

@@ -1,6 +1,6 @@
 /** Implements values and records, which share a table. Records are stored in the group with an empty name. */
 import { type EngineRecords, type EngineValue, type EngineValues, isLeaseGroup, type NewJob } from '../engine.js'
-import { batched } from './calls.js'
+import { createBatchedFunction } from './calls.js'
 import type { SqlClient } from './database.js'
 import { byteaLiteral } from './select.js'
 import { hexToBytes, type Hex, type JobArgument, toJobArgument, hexToString, toHex } from './wire.js'
@@ -30,7 +30,7 @@ const estimatedKeyBytes = 16
  * thousand groups at startup.
  */
 function createKeyLister({ select }: SqlClient): EngineValues['keys'] {
-  const list = batched(async (ranges: KeyRange[]) => {
+  const list = createBatchedFunction(async (ranges: KeyRange[]) => {
     const given = ranges.map(
       ({ group, after, limit }, at) => `(${at}, ${byteaLiteral(group)}, ${byteaLiteral(after)}, ${limit})`,
     )
@@ -59,11 +59,11 @@ async function getDatabaseIdentity({ call, version }: SqlClient): Promise<string
 
 /** Creates the functions that read and write individual entries. Concurrent calls share a statement. */
 function createEntryAccess({ call }: SqlClient, onJobsStaged: () => void) {
-  const read = batched(async (entryKeys: EntryKey[]) => {
+  const read = createBatchedFunction(async (entryKeys: EntryKey[]) => {
     const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', entryKeys)
     return rows.map(([revision, bytes]) => (revision === null ? undefined : { revision, bytes: hexToBytes(bytes) }))
   })
-  const write = batched(async (replacements: Replacement[]) => {
+  const write = createBatchedFunction(async (replacements: Replacement[]) => {
     const numbered = replacements.map((replacement, at) => ({ at, ...replacement }))
     const revisions = new Map(await call<[at: number, revision: number]>('replace', numbered))
     if (replacements.some(({ jobs }) => jobs !== undefined)) onJobsStaged()

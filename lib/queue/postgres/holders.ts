@@ -25,22 +25,22 @@ export function newProcessId(): string {
  * process doesn't know about.
  */
 export class HolderPool {
-  readonly #process: string
+  readonly #processId: string
   readonly #maxJobs: number
-  readonly #all: Holder[] = [{ id: undefined, keys: new Set() }]
+  readonly #holders: Holder[] = [{ id: undefined, keys: new Set() }]
   #nextToReconcile = 0
 
   /** @param maxJobs a holder with this many jobs claims no more */
   constructor(process: string, maxJobs: number) {
-    this.#process = process
+    this.#processId = process
     this.#maxJobs = maxJobs
   }
 
   getAvailable(): Holder {
-    const found = this.#all.find(({ keys }) => keys.size < this.#maxJobs)
+    const found = this.#holders.find(({ keys }) => keys.size < this.#maxJobs)
     if (found !== undefined) return found
-    const holder: Holder = { id: holderId(this.#process, this.#all.length), keys: new Set() }
-    this.#all.push(holder)
+    const holder: Holder = { id: holderId(this.#processId, this.#holders.length), keys: new Set() }
+    this.#holders.push(holder)
     return holder
   }
 
@@ -49,12 +49,12 @@ export class HolderPool {
     const first = this.#nextToReconcile
     const held: string[] = []
     let end = first
-    for (const { keys } of this.#all.slice(first)) {
+    for (const { keys } of this.#holders.slice(first)) {
       if (end > first && held.length + keys.size > this.#maxJobs) break
       for (const { token } of keys) held.push(token)
       end++
     }
-    this.#nextToReconcile = end % this.#all.length
-    return { compared: [holderId(this.#process, first), holderId(this.#process, end - 1)], held }
+    this.#nextToReconcile = end % this.#holders.length
+    return { compared: [holderId(this.#processId, first), holderId(this.#processId, end - 1)], held }
   }
 }

@@ -22,7 +22,7 @@ const indexes = {
 type IndexedState = keyof typeof indexes
 const states = Object.keys(indexes) as IndexedState[]
 
-type Tally = Record<CountedState, number> & { service: string; atLeast: CountedState[]; heads: number[] }
+type MutableJobCounts = Record<CountedState, number> & { service: string; atLeast: CountedState[]; heads: number[] }
 
 export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
   const tallies = await countFirstRound(sql)
@@ -43,8 +43,8 @@ export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
 }
 
 /** Finds all job names by skip-scanning the indexes, and counts their jobs up to the initial limit. */
-async function countFirstRound(sql: SqlClient): Promise<Map<Hex, Tally>> {
-  const tallies = new Map<Hex, Tally>()
+async function countFirstRound(sql: SqlClient): Promise<Map<Hex, MutableJobCounts>> {
+  const tallies = new Map<Hex, MutableJobCounts>()
   for (let after = ''; ;) {
     const query = `with recursive names(name) as (select ${nextJobNameSql(byteaLiteral(after))}
         union all select ${nextJobNameSql('name')} from names where name is not null)
@@ -57,23 +57,23 @@ async function countFirstRound(sql: SqlClient): Promise<Map<Hex, Tally>> {
     const rows = await selectJSON<[Hex, number, number, number, number[]]>(sql, 'survey', query)
     for (const [name, waiting, delayed, dead, heads] of rows) {
       after = hexToString(name)
-      tallies.set(name, { ...emptyTally(name), waiting, delayed, dead, heads })
+      tallies.set(name, { ...emptyJobCounts(name), waiting, delayed, dead, heads })
     }
     if (rows.length < maxRows) return tallies
   }
 }
 
 /** Counts the held jobs. This is done separately because they aren't indexed by job name. */
-async function countHeld(sql: SqlClient, tallies: Map<Hex, Tally>): Promise<void> {
+async function countHeld(sql: SqlClient, tallies: Map<Hex, MutableJobCounts>): Promise<void> {
   const query = `select json_build_array(service, count(*))
     from (select service from @.jobs where state = 'held' order by holder limit ${maxScanned}) held group by service`
   const rows = await selectJSON<[Hex, number]>(sql, 'survey', query)
-  for (const [name, running] of rows) tallies.set(name, { ...(tallies.get(name) ?? emptyTally(name)), running })
+  for (const [name, running] of rows) tallies.set(name, { ...(tallies.get(name) ?? emptyJobCounts(name)), running })
   if (rows.reduce((sum, [, running]) => sum + running, 0) < maxScanned) return
   for (const { atLeast } of tallies.values()) atLeast.push('running')
 }
 
-function emptyTally(name: Hex): Tally {
+function emptyJobCounts(name: Hex): MutableJobCounts {
   return { service: hexToString(name), waiting: 0, delayed: 0, running: 0, dead: 0, atLeast: [], heads: [] }
 }
 

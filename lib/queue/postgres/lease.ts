@@ -1,6 +1,6 @@
 import { createDebug } from '../../common/debug.js'
 import { systemClock } from '../../common/time/clock.js'
-import { batched } from './calls.js'
+import { createBatchedFunction } from './calls.js'
 import type { Database } from './database.js'
 import { newProcessId } from './holders.js'
 import { leaseMs } from './sql/define.js'
@@ -26,10 +26,10 @@ export class ProcessLease {
   readonly peers = new Set<string>()
   readonly #database: Database
   readonly #onExpiring: () => void
-  #term = 0
+  #currentTerm = 0
   /** The time until which this process relies on its lease, on the monotonic clock. */
   #validUntil = -Infinity
-  #renewing: Promise<unknown> | undefined
+  #pendingRenewal: Promise<unknown> | undefined
   #isClosed = false
   #cancelRenewal: (() => void) | undefined
   #cancelExpiryTimer: (() => void) | undefined
@@ -45,22 +45,22 @@ export class ProcessLease {
    * the lease was held throughout. Undefined while the lease may have expired.
    */
   get term(): number | undefined {
-    return systemClock.now() < this.#validUntil ? this.#term : undefined
+    return systemClock.now() < this.#validUntil ? this.#currentTerm : undefined
   }
 
   /**
    * Renews the lease, and resolves once the database has stored it with all peer names. Renewals then continue
    * automatically.
    */
-  readonly renew = batched(async (callers: void[]) => {
-    if (!this.#isClosed) await (this.#renewing = this.#renew())
+  readonly renew = createBatchedFunction(async (callers: void[]) => {
+    if (!this.#isClosed) await (this.#pendingRenewal = this.#renew())
     return callers
   })
 
   /** Stops renewing the lease. Resolves when any in-flight renewal has finished. */
   async close(): Promise<void> {
     this.#isClosed = true
-    await this.#renewing?.catch(() => undefined)
+    await this.#pendingRenewal?.catch(() => undefined)
     this.#cancelRenewal?.()
     this.#cancelExpiryTimer?.()
   }
@@ -80,7 +80,7 @@ export class ProcessLease {
     this.#cancelExpiryTimer?.()
     // If this process stalled, the lease may have expired before the timer could report it.
     if (this.term === undefined) {
-      this.#term++
+      this.#currentTerm++
       this.#onExpiring()
     }
     const now = systemClock.now()

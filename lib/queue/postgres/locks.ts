@@ -47,13 +47,13 @@ export class PgLocks implements BatchParticipant {
   readonly #maxReconciled: number
   /** The waiting requests, by ID. */
   readonly #waiters = new Map<number, LockWaiter>()
-  readonly #queues = new Map<Hex, LockQueue>()
+  readonly #waitersByLockName = new Map<Hex, LockQueue>()
   readonly #pendingAttempts = new Set<LockWaiter>()
   /**
    * The `lost` callbacks of the held locks, by request ID. A lost lock keeps its entry, without a callback, until it is
    * released.
    */
-  readonly #held = new Map<number, LockRequest['lost'] | undefined>()
+  readonly #heldLocks = new Map<number, LockRequest['lost'] | undefined>()
   /**
    * The requests to remove from the database, by ID. Each promise resolves after one attempt, because reconciliation
    * removes any request that this process no longer tracks.
@@ -90,8 +90,8 @@ export class PgLocks implements BatchParticipant {
     }
     const giveUp = (): void => void (waiter.hasAttempted && this.#giveUp(waiter))
     this.#waiters.set(id, waiter)
-    const queue = this.#queues.get(name) ?? { waiters: new Set(), lastHandoffAt: -Infinity }
-    this.#queues.set(name, queue)
+    const queue = this.#waitersByLockName.get(name) ?? { waiters: new Set(), lastHandoffAt: -Infinity }
+    this.#waitersByLockName.set(name, queue)
     queue.waiters.add(waiter)
     this.#pendingAttempts.add(waiter)
     this.#runner.request()
@@ -102,26 +102,27 @@ export class PgLocks implements BatchParticipant {
 
   /** Retries the first local request for a lock, because the lock may have become free. */
   wake(name: Hex): void {
-    const [first] = this.#queues.get(name)?.waiters ?? []
+    const [first] = this.#waitersByLockName.get(name)?.waiters ?? []
     if (first === undefined) return
     this.#pendingAttempts.add(first)
     this.#runner.request()
   }
 
   reportAllLost(why: string): void {
-    for (const id of this.#held.keys()) this.#reportLost(id, why)
+    for (const id of this.#heldLocks.keys()) this.#reportLost(id, why)
   }
 
   /** Rejects all waiting requests, and reports all held locks as lost. */
   close(error: Error): void {
     for (const waiter of this.#waiters.values()) if (this.#removeWaiter(waiter)) waiter.granted.reject(error)
     this.reportAllLost(error.message)
-    this.#held.clear()
+    this.#heldLocks.clear()
   }
 
   contribute(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void {
     if (isReconciliation)
-      for (const { waiters } of this.#queues.values()) this.#pendingAttempts.add(takeFirst(waiters, 1)[0] as LockWaiter)
+      for (const { waiters } of this.#waitersByLockName.values())
+        this.#pendingAttempts.add(takeFirst(waiters, 1)[0] as LockWaiter)
     const tried = takeFirst(this.#pendingAttempts, maxRequestsPerBatch).sort((one, other) => one.id - other.id)
     const ended = takeFirst(this.#pendingRemovals, maxRequestsPerBatch)
     for (const waiter of tried) this.#pendingAttempts.delete(waiter)
@@ -130,7 +131,7 @@ export class PgLocks implements BatchParticipant {
     args.ended_locks = ended.map(([id]) => id)
     if (isReconciliation) {
       const inLine = [...this.#waiters.values()].flatMap(({ id, hasAttempted }) => (hasAttempted ? id : []))
-      const known = [...this.#held.keys(), ...inLine, ...this.#pendingRemovals.keys()]
+      const known = [...this.#heldLocks.keys(), ...inLine, ...this.#pendingRemovals.keys()]
       const next = known.filter((id) => id >= this.#reconcileFromId).sort((one, other) => one - other)
       args.known_locks = next.slice(0, this.#maxReconciled)
       args.locks_from = this.#reconcileFromId
@@ -149,7 +150,8 @@ export class PgLocks implements BatchParticipant {
       else for (const [id, token] of granted) this.#grant(id, token)
       const places = new Map(behind.map(([id, ...place]) => [id, place]))
       for (const waiter of tried) {
-        if (this.#waiters.has(waiter.id) && !uncertain.has(waiter.id)) this.#keepWaiting(waiter, places.get(waiter.id))
+        if (this.#waiters.has(waiter.id) && !uncertain.has(waiter.id))
+          this.#scheduleNextPoll(waiter, places.get(waiter.id))
       }
       for (const { resolve } of this.#sentRemovals) resolve()
     }
@@ -178,7 +180,7 @@ export class PgLocks implements BatchParticipant {
     const waiter = this.#waiters.get(id)
     if (waiter === undefined) return
     this.#removeWaiter(waiter)
-    this.#held.set(id, waiter.request.lost)
+    this.#heldLocks.set(id, waiter.request.lost)
     waiter.granted.resolve(token)
   }
 
@@ -204,10 +206,10 @@ export class PgLocks implements BatchParticipant {
    * @param place the waiter's position in the queue. It is unknown after the first attempt, when this process holds the
    *   lock, and with SQL functions older than version 4.
    */
-  #keepWaiting(waiter: LockWaiter, place: readonly [headTicket: number, ahead: number] | undefined): void {
+  #scheduleNextPoll(waiter: LockWaiter, place: readonly [headTicket: number, ahead: number] | undefined): void {
     waiter.hasAttempted = true
     if (waiter.request.signal.aborted) return this.#giveUp(waiter)
-    const [queue, now] = [this.#queues.get(waiter.name) as LockQueue, systemClock.now()]
+    const [queue, now] = [this.#waitersByLockName.get(waiter.name) as LockQueue, systemClock.now()]
     const [headTicket, ahead] = place ?? [queue.headTicket, 1]
     if (queue.headTicket !== undefined && queue.headTicket !== headTicket) queue.lastHandoffAt = now
     queue.headTicket = headTicket
@@ -221,18 +223,18 @@ export class PgLocks implements BatchParticipant {
     if (!this.#removeWaiter(waiter)) return
     const { id, granted } = waiter
     if (this.#lastError !== undefined) return granted.reject(this.#lastError)
-    void this.#remove(id)
+    void this.#removeRequest(id)
     granted.resolve(undefined)
   }
 
   async #release(id: number, name: Hex): Promise<void> {
-    if (!this.#held.delete(id)) return
-    const queue = this.#queues.get(name)
+    if (!this.#heldLocks.delete(id)) return
+    const queue = this.#waitersByLockName.get(name)
     if (queue !== undefined) queue.lastHandoffAt = systemClock.now()
-    await this.#remove(id)
+    await this.#removeRequest(id)
   }
 
-  #remove(id: number): Promise<void> {
+  #removeRequest(id: number): Promise<void> {
     const removed = deferred()
     this.#pendingRemovals.set(id, removed)
     this.#runner.request()
@@ -240,20 +242,20 @@ export class PgLocks implements BatchParticipant {
   }
 
   #reportLost(id: number, why: string): void {
-    const lost = this.#held.get(id)
+    const lost = this.#heldLocks.get(id)
     if (lost === undefined) return
-    this.#held.set(id, undefined)
+    this.#heldLocks.set(id, undefined)
     lost(why)
   }
 
   /** Removes a waiter from the local queue. Returns whether it was waiting. */
   #removeWaiter(waiter: LockWaiter): boolean {
-    const queue = this.#queues.get(waiter.name)
+    const queue = this.#waitersByLockName.get(waiter.name)
     waiter.cancelTimer?.()
     this.#waiters.delete(waiter.id)
     this.#pendingAttempts.delete(waiter)
     if (queue?.waiters.delete(waiter) !== true) return false
-    if (queue.waiters.size === 0) this.#queues.delete(waiter.name)
+    if (queue.waiters.size === 0) this.#waitersByLockName.delete(waiter.name)
     return true
   }
 }

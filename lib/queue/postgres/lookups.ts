@@ -5,7 +5,7 @@ import { byteaLiteral, selectJSON } from './select.js'
 import { maxResultBytes, maxRows } from './sql/define.js'
 import { hexToBytes, type Hex, hexToString } from './wire.js'
 
-const states = {
+const jobStateBySqlState = {
   ready: 'waiting',
   delayed: 'delayed',
   blocked: 'delayed',
@@ -17,7 +17,7 @@ const states = {
 
 type FoundRow = [
   token: string,
-  state: keyof typeof states,
+  state: keyof typeof jobStateBySqlState,
   service: Hex,
   attempts: number,
   due: number,
@@ -35,7 +35,7 @@ export class JobLookups {
   }
 
   async find(token: string): Promise<FoundJob | undefined> {
-    return (await this.#read([token]))[0]
+    return (await this.#readJobs([token]))[0]
   }
 
   /** Resolves to the outcomes for the first of these tokens, up to the size limit of a statement. */
@@ -53,7 +53,7 @@ export class JobLookups {
   async newestDead(service: string, limit: number, from: string | undefined): Promise<JobPage> {
     const query = `select json_build_array(token, id::text, length(bytes) + length(outcome)) from @.jobs
       where state = 'dead' and service = ${byteaLiteral(service)} and id < ${parseCursor(from)[0]} order by id desc`
-    return (await this.#page(query, 'dead', limit)) as JobPage
+    return (await this.#readPage(query, 'dead', limit)) as JobPage
   }
 
   /**
@@ -65,11 +65,11 @@ export class JobLookups {
         select token, service, due, id, length(outcome) as size from @.jobs
         where state in ('done', 'failed') order by due desc limit ${maxHistoryScan}) newest
       where service = ${byteaLiteral(service)} and (due, id) < (${parseCursor(from).join()}) order by due desc, id desc`
-    return this.#page(query, 'finished', limit)
+    return this.#readPage(query, 'finished', limit)
   }
 
   /** Reads a page of jobs. It lists their tokens first, so that large jobs can be fetched in several statements. */
-  async #page(query: string, state: FoundJob['state'], limit: number): Promise<JobPage<FoundJob>> {
+  async #readPage(query: string, state: FoundJob['state'], limit: number): Promise<JobPage<FoundJob>> {
     type Row = [token: string, position: string, size: number]
     const rows = await selectJSON<Row>(this.#sql, 'list', `${query} limit ${limit + 1}`)
     const listed = rows.slice(0, limit)
@@ -80,14 +80,14 @@ export class JobLookups {
       tokens.push(token)
       bytes += size
       if (bytes < maxResultBytes && tokens.length < maxRows && at < listed.length - 1) continue
-      jobs.push(...(await this.#read(tokens.splice(0))).filter((job) => job.state === state))
+      jobs.push(...(await this.#readJobs(tokens.splice(0))).filter((job) => job.state === state))
       bytes = 0
     }
     return { jobs, next: rows.length > limit ? listed.at(-1)?.[1] : undefined }
   }
 
   /** Reads the jobs with these tokens in the given order, and omits any that don't exist. */
-  async #read(tokens: readonly string[]): Promise<FoundJob[]> {
+  async #readJobs(tokens: readonly string[]): Promise<FoundJob[]> {
     const query = `select coalesce(
         (select json_build_array(token, state, service, attempt - (state <> 'held' or is_parked)::integer, due, bytes,
           outcome) from @.jobs where token = wanted),
@@ -99,7 +99,7 @@ export class JobLookups {
   }
 
   #toFoundJob([token, stored, service, attempts, due, bytes, outcome]: FoundRow): FoundJob {
-    const state = states[stored]
+    const state = jobStateBySqlState[stored]
     return {
       token,
       state,

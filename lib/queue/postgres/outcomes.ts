@@ -1,6 +1,6 @@
 import type { OutcomeListener } from '../engine.js'
 import { markUnsent } from '../failures.js'
-import { batched, type PendingCall, CallQueue } from './calls.js'
+import { createBatchedFunction, type PendingCall, CallQueue } from './calls.js'
 import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
 import type { JobLookups } from './lookups.js'
 import type { BatchParticipant, BatchRunner } from './batch-runner.js'
@@ -14,9 +14,9 @@ export class OutcomeReader implements BatchParticipant {
   readonly #runner: BatchRunner
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /** Watched jobs that may have an outcome. */
-  readonly #unread = new Set<string>()
-  readonly #reads = new CallQueue<string, Uint8Array | undefined>()
-  #sent: readonly PendingCall<string, Uint8Array | undefined>[] = []
+  readonly #tokensToCheck = new Set<string>()
+  readonly #pendingReads = new CallQueue<string, Uint8Array | undefined>()
+  #sentReads: readonly PendingCall<string, Uint8Array | undefined>[] = []
   /** Reads an outcome outside of a batch, because a read-only server rejects every batch. */
   readonly #readDirectly: (token: string) => Promise<Uint8Array | undefined>
   #hasSentWatches = false
@@ -24,16 +24,16 @@ export class OutcomeReader implements BatchParticipant {
 
   constructor(runner: BatchRunner, select: JobLookups['outcomes']) {
     this.#runner = runner
-    this.#readDirectly = batched(select)
+    this.#readDirectly = createBatchedFunction(select)
   }
 
   get isDue(): boolean {
-    return this.#unread.size > 0 || !this.#reads.isEmpty
+    return this.#tokensToCheck.size > 0 || !this.#pendingReads.isEmpty
   }
 
   read(token: string): Promise<Uint8Array | undefined> {
     this.#runner.request()
-    return withReadOnlyFallback(this.#reads.add(token), () => this.#readDirectly(token))
+    return withReadOnlyFallback(this.#pendingReads.add(token), () => this.#readDirectly(token))
   }
 
   /** Registers a listener without reading the outcome yet. Returns a function that removes the listener. */
@@ -43,47 +43,47 @@ export class OutcomeReader implements BatchParticipant {
     return () => {
       if (!listeners.delete(listener) || listeners.size > 0) return
       this.#watches.delete(token)
-      this.#unread.delete(token)
+      this.#tokensToCheck.delete(token)
     }
   }
 
   /** Schedules a read for a watched job, because it may have an outcome now. */
   wake(token: string): void {
     if (!this.#watches.has(token)) return
-    this.#unread.add(token)
+    this.#tokensToCheck.add(token)
     this.#runner.request()
   }
 
   wakeAll(): void {
-    for (const token of this.#watches.keys()) this.#unread.add(token)
+    for (const token of this.#watches.keys()) this.#tokensToCheck.add(token)
   }
 
   contribute(args: BatchArguments): (events: BatchEvents) => void {
-    const sent = (this.#sent = this.#reads.take())
+    const sent = (this.#sentReads = this.#pendingReads.take())
     const watched = new Set<string>()
-    for (const token of this.#unread) {
-      this.#unread.delete(token)
+    for (const token of this.#tokensToCheck) {
+      this.#tokensToCheck.delete(token)
       if (watched.add(token).size === maxWatchReadsPerBatch) break
     }
     this.#hasSentWatches = watched.size > 0
     args.reads = [...watched, ...sent.map(({ item }) => item)]
     return ({ outcome = [], settled = [] }) => {
       const found = new Map(outcome)
-      this.#reads.putBack(sent.filter(({ item }) => found.get(item) === null))
+      this.#pendingReads.putBack(sent.filter(({ item }) => found.get(item) === null))
       for (const { item, resolve } of sent) {
         const hex = found.get(item)
         if (hex !== null) resolve(hex === undefined ? undefined : hexToBytes(hex))
       }
-      for (const token of watched) this.#report(token, found.get(token))
+      for (const token of watched) this.#notifyWatchers(token, found.get(token))
       if (this.#watches.size === 0) return
       // This process sent the outcomes of the jobs that the batch settled, so it doesn't need to read them.
       const stored = new Map(args.changes?.map((change) => [change.token, 'outcome' in change ? change.outcome : null]))
-      for (const [token] of settled) if (!watched.has(token)) this.#report(token, stored.get(token))
+      for (const [token] of settled) if (!watched.has(token)) this.#notifyWatchers(token, stored.get(token))
     }
   }
 
   onBatchFailed(error: unknown): void {
-    this.#reads.fail(this.#sent, markUnsent(error))
+    this.#pendingReads.fail(this.#sentReads, markUnsent(error))
     if (isReadOnlyError(error) && this.#hasSentWatches && !this.#isPollingDirectly) void this.#pollDirectly()
   }
 
@@ -93,7 +93,7 @@ export class OutcomeReader implements BatchParticipant {
    */
   async #pollDirectly(): Promise<void> {
     this.#isPollingDirectly = true
-    this.#unread.clear()
+    this.#tokensToCheck.clear()
     const reads = Array.from(this.#watches, async ([token, listeners]) => {
       const outcome = await this.#readDirectly(token)
       if (outcome !== undefined) for (const listener of listeners) listener(outcome)
@@ -102,7 +102,7 @@ export class OutcomeReader implements BatchParticipant {
     this.#isPollingDirectly = false
   }
 
-  #report(token: string, outcome: Hex | null | undefined): void {
+  #notifyWatchers(token: string, outcome: Hex | null | undefined): void {
     if (outcome === null) this.wake(token)
     else if (outcome !== undefined) for (const listener of this.#watches.get(token) ?? []) listener(hexToBytes(outcome))
   }

@@ -7,7 +7,7 @@ import { toJobArgument, type BatchArguments, type BatchEvents } from './wire.js'
 /** Collects new jobs for the next batch. */
 export class PendingJobs implements BatchParticipant {
   readonly #jobs = new CallQueue<NewJob, AddResult>()
-  #sent: readonly PendingCall<NewJob, AddResult>[] = []
+  #sentJobs: readonly PendingCall<NewJob, AddResult>[] = []
 
   get isDue(): boolean {
     return !this.#jobs.isEmpty
@@ -18,19 +18,19 @@ export class PendingJobs implements BatchParticipant {
   }
 
   contribute(args: BatchArguments): (events: BatchEvents) => void {
-    this.#sent = this.#jobs.take(({ token }) => token)
-    args.jobs = this.#sent.map(({ item }) => toJobArgument(item))
+    this.#sentJobs = this.#jobs.take(({ token }) => token)
+    args.jobs = this.#sentJobs.map(({ item }) => toJobArgument(item))
     args.may_postpone = true
     return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [], postponed }) => {
-      if (postponed !== undefined) return this.#jobs.putBack(this.#sent)
+      if (postponed !== undefined) return this.#jobs.putBack(this.#sentJobs)
       const results = new Map<string, AddResult>()
       for (const [token, id] of dropped) if (id >= firstId) results.set(token, 'dropped')
       for (const [token, id, , unknown] of orphan) if (id >= firstId) results.set(token, { unknown })
-      for (const { item, resolve } of this.#sent) resolve(results.get(item.token) ?? 'stored')
+      for (const { item, resolve } of this.#sentJobs) resolve(results.get(item.token) ?? 'stored')
     }
   }
 
   onBatchFailed(error: unknown): void {
-    this.#jobs.fail(this.#sent, error)
+    this.#jobs.fail(this.#sentJobs, error)
   }
 }

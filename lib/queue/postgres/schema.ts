@@ -27,7 +27,7 @@ import { itemFunctions } from './sql/items.js'
 import { leaseFunctions } from './sql/leasing.js'
 import { initialRowsSql, repairFunctions } from './sql/restoring.js'
 import { adminFunctions } from './sql/admin.js'
-import { stepFunctions } from './sql/step.js'
+import { batchSqlFunctions } from './sql/step.js'
 import { storageFunctions } from './sql/storage.js'
 import { tableChanges } from './sql/tables.js'
 import { waitFunctions } from './sql/waits.js'
@@ -41,7 +41,7 @@ const functionsSql = [
   ...dedupingFunctions,
   ...claimFunctions,
   ...leaseFunctions,
-  ...stepFunctions,
+  ...batchSqlFunctions,
   ...adminFunctions,
   ...storageFunctions,
   ...itemFunctions,

@@ -2,7 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import { formatErrorMessage } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf, errorMessage } from '../../common/thrown.js'
-import { ignorePermissionError, insufficientPrivilege, type Query } from './connection.js'
+import { ignorePermissionError, insufficientPrivilegeCode, type Query } from './connection.js'
 import { schemaSql } from './schema.js'
 import { initialRowsSql } from './sql/restoring.js'
 import { functionsVersion, type SchemaInfo, quotedSchemaName } from './wire.js'
@@ -44,9 +44,10 @@ export async function setUpSchema(query: Query, name: string): Promise<[SchemaIn
       (error: unknown) => error,
     )
     version = await getInstalledVersion(query, schema).catch((error: unknown) => Promise.reject(failure ?? error))
-    if (errorCodeOf(failure) === insufficientPrivilege) break
+    if (errorCodeOf(failure) === insufficientPrivilegeCode) break
   }
-  if (version === 0) throw errorCodeOf(failure) === insufficientPrivilege ? schemaCreationError(name, failure) : failure
+  if (version === 0)
+    throw errorCodeOf(failure) === insufficientPrivilegeCode ? schemaCreationError(name, failure) : failure
   if (!hasRows) await query(`set transaction isolation level read committed; ${initialRowsSql.replaceAll('@', schema)}`)
 
   if (version === 1) return [{ schema, version, upgradeError: errorMessage(failure) }, hasStricterIsolation]

@@ -25,7 +25,7 @@ export class StatementScheduler {
   waitsInOutages = false
   readonly #slot: ConnectionSlot
   /** The statements that are waiting for the connection, by kind. Bounded by the number of concurrent calls. */
-  readonly #waiting = new Map<string, Deferred<void>[]>()
+  readonly #waitingByKind = new Map<string, Deferred<void>[]>()
   #isBusy = false
   /** When the current outage started, on the monotonic clock. */
   #outageStartedAt: number | undefined
@@ -93,9 +93,9 @@ export class StatementScheduler {
     if ((isDisconnected && isUnsent) || performance.now() - startedAt > slowFailureMs) {
       const forWaiting = markUnsent(error)
       // An error from the server, such as a lock timeout, fails only waiting statements of the same kind.
-      for (const failed of isFromServer(cause) ? [kind] : this.#waiting.keys()) {
-        for (const { reject } of this.#waiting.get(failed) ?? []) reject(forWaiting)
-        this.#waiting.delete(failed)
+      for (const failed of isFromServer(cause) ? [kind] : this.#waitingByKind.keys()) {
+        for (const { reject } of this.#waitingByKind.get(failed) ?? []) reject(forWaiting)
+        this.#waitingByKind.delete(failed)
       }
     }
     return error
@@ -103,20 +103,20 @@ export class StatementScheduler {
 
   #enqueue(kind: string, how: 'push' | 'unshift'): Promise<void> {
     const turn = deferred()
-    const queue = this.#waiting.get(kind) ?? []
+    const queue = this.#waitingByKind.get(kind) ?? []
     queue[how](turn)
-    this.#waiting.set(kind, queue)
+    this.#waitingByKind.set(kind, queue)
     return turn.promise
   }
 
   #runNext(): void {
-    const [next] = this.#waiting
+    const [next] = this.#waitingByKind
     this.#isBusy = next !== undefined
     if (next === undefined) return
     const [kind, queue] = next
     queue.shift()?.resolve()
-    this.#waiting.delete(kind)
-    if (queue.length > 0) this.#waiting.set(kind, queue)
+    this.#waitingByKind.delete(kind)
+    if (queue.length > 0) this.#waitingByKind.set(kind, queue)
   }
 }
 

@@ -4,7 +4,7 @@ import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineStores, Item, ItemRange } from '../engine.js'
 import { runReadOnly, withFailureInfo } from '../failures.js'
-import { batched } from './calls.js'
+import { createBatchedFunction } from './calls.js'
 import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
 import type { SqlClient } from './database.js'
 import { hexToBytes, type Hex, type SchemaInfo, hexToString, toHex } from './wire.js'
@@ -49,7 +49,7 @@ export function createStores(sql: SqlClient, { schema, version, upgradeError }: 
     requests.forEach((request, at) => (request.at = at))
     return (await call<ItemResponse>('use_items', requests)).sort(([one], [other]) => one - other)
   }
-  const [send, sendReads] = [batched(use), batched(use)]
+  const [send, sendReads] = [createBatchedFunction(use), createBatchedFunction(use)]
   const page = async ({ store, prefix, from }: ItemRange, { clears = false } = {}) => {
     const args = { store: toHex(store), prefix: toHex(prefix), from: toHex(from), clears }
     const [[next, keys] = [null, []]] = await call<[Hex | null, Hex[]]>('page_items', args)

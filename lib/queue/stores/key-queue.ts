@@ -58,7 +58,7 @@ type OperationResult = { readonly result: unknown } | { readonly error: unknown 
  * The tentative result of applying a key's first queued operations to a value. Callers receive it only after the engine
  * has confirmed it.
  */
-interface Draft {
+interface TentativeResult {
   readonly value: ItemValue | undefined
   readonly outcomes: readonly OperationResult[]
 }
@@ -73,41 +73,43 @@ export class KeyQueue {
   lastOperation: Promise<unknown> = Promise.resolve()
   readonly #deps: StoreDeps
   readonly #key: string
-  #waiting: PendingOperation[] = []
+  #pendingOperations: PendingOperation[] = []
   /** How many of the waiting operations are in the current round. */
   #roundSize = 0
   /** How many of the round's operations are in its latest draft, or undefined if there is no draft yet. */
-  #draftSize: number | undefined
+  #appliedCount: number | undefined
 
   /** @param onEmpty called when no operations are left. No more operations may be added after that. */
   constructor(deps: StoreDeps, key: string, onEmpty: () => void) {
     this.#deps = deps
     this.#key = key
-    void this.lastOperation.then(() => this.#run(onEmpty))
+    void this.lastOperation.then(() => this.#runAllRounds(onEmpty))
   }
 
   add(operation: Operation): Promise<unknown> {
-    return (this.lastOperation = new Promise((resolve, reject) => this.#waiting.push({ operation, resolve, reject })))
+    return (this.lastOperation = new Promise((resolve, reject) =>
+      this.#pendingOperations.push({ operation, resolve, reject }),
+    ))
   }
 
-  async #run(onEmpty: () => void): Promise<void> {
+  async #runAllRounds(onEmpty: () => void): Promise<void> {
     const { limit } = this.#deps
-    while (this.#waiting.length > 0) {
-      const { operation } = this.#waiting[0] as PendingOperation
+    while (this.#pendingOperations.length > 0) {
+      const { operation } = this.#pendingOperations[0] as PendingOperation
       const bytes = operation.kind === 'set' ? (operation.value?.bytes.length ?? 0) : 0
-      this.#roundSize = this.#waiting.length
-      this.#draftSize = undefined
+      this.#roundSize = this.#pendingOperations.length
+      this.#appliedCount = undefined
       try {
         const acquired = limit.acquire(bytes)
         if (acquired !== undefined) await acquired
       } catch (error) {
-        this.#fail(error)
+        this.#failRound(error)
         continue
       }
       try {
         await this.#runRound()
       } catch (error) {
-        this.#fail(error)
+        this.#failRound(error)
         // During an outage, each group of waiting rounds would otherwise wait for another timeout.
         if (errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient)
           limit.rejectWaiting(markUnsent(error))
@@ -118,31 +120,31 @@ export class KeyQueue {
   }
 
   async #runRound(): Promise<void> {
-    this.#roundSize = this.#waiting.length
-    const { operation } = this.#waiting[0] as PendingOperation
+    this.#roundSize = this.#pendingOperations.length
+    const { operation } = this.#pendingOperations[0] as PendingOperation
     const { kind } = operation
     if (kind === 'update' && operation.seen !== undefined && this.#roundSize === 1) {
-      const { value, outcomes } = this.#buildDraft(operation.seen)
+      const { value, outcomes } = this.#applyOperations(operation.seen)
       // Only a write verifies the revision, so an update that would change nothing must read the current value instead.
       if (!isSameValue(value, operation.seen)) {
-        const result = await this.#change({ value, revision: operation.seen.revision })
-        return result.isDone ? this.#settle(outcomes) : this.#compareAndSet(result.found)
+        const result = await this.#writeChange({ value, revision: operation.seen.revision })
+        return result.isDone ? this.#settleOperations(outcomes) : this.#compareAndSet(result.found)
       }
     }
     if (kind === 'set') {
-      const { value, outcomes } = this.#buildDraft(undefined)
-      await this.#change({ value })
-      this.#settle(outcomes)
+      const { value, outcomes } = this.#applyOperations(undefined)
+      await this.#writeChange({ value })
+      this.#settleOperations(outcomes)
     } else if (kind === 'delete' && this.#roundSize === 1) {
-      this.#settle([{ result: (await this.#change({ value: undefined })).isDone }])
+      this.#settleOperations([{ result: (await this.#writeChange({ value: undefined })).isDone }])
     } else {
       const found = await this.#deps.engine.get(this.#deps.store, this.#key)
       // Reads at the front of the queue don't need to wait for the writes behind them.
       let reads = 0
-      while (reads < this.#roundSize && this.#waiting[reads]?.operation.kind === 'get') reads++
-      for (const { resolve } of this.#waiting.splice(0, reads)) resolve(found)
+      while (reads < this.#roundSize && this.#pendingOperations[reads]?.operation.kind === 'get') reads++
+      for (const { resolve } of this.#pendingOperations.splice(0, reads)) resolve(found)
       this.#roundSize -= reads
-      if (this.#roundSize > 0 && this.#waiting[0]?.operation.kind !== 'set') await this.#compareAndSet(found)
+      if (this.#roundSize > 0 && this.#pendingOperations[0]?.operation.kind !== 'set') await this.#compareAndSet(found)
     }
   }
 
@@ -151,19 +153,19 @@ export class KeyQueue {
     const startedAt = Math.floor(clock.wall())
     let hasClaimed = false
     for (let found = first, conflicts = 0; conflicts < maxConflicts; conflicts++) {
-      const { value, outcomes } = this.#buildDraft(found)
+      const { value, outcomes } = this.#applyOperations(found)
       if (isSameValue(value, found)) {
         if (hasClaimed) await this.#releaseClaim(startedAt, found)
-        return this.#settle(outcomes)
+        return this.#settleOperations(outcomes)
       }
       // A conflict returns a value read after this point, so all operations queued so far can join the retry.
-      this.#roundSize = this.#waiting.length
+      this.#roundSize = this.#pendingOperations.length
       const claim = conflicts > 0 && clock.wall() - startedAt >= claimAfterMs ? startedAt : undefined
-      const result = await this.#change({ value, revision: found?.revision ?? 0, claim })
+      const result = await this.#writeChange({ value, revision: found?.revision ?? 0, claim })
       if (result.isDone) {
         // A value that replaces an expired one inherits its claim.
         if (hasClaimed && found === undefined) await this.#releaseClaim(startedAt)
-        return this.#settle(outcomes)
+        return this.#settleOperations(outcomes)
       }
       hasClaimed ||= claim !== undefined
       if (this.#deps.engine.changeInPlace !== undefined) return this.#changeInPlace()
@@ -181,7 +183,7 @@ export class KeyQueue {
     try {
       let found = known ?? (await this.#deps.engine.get(this.#deps.store, this.#key))
       for (let tries = 0; found !== undefined && tries < maxReleaseAttempts; tries++) {
-        const result = await this.#change({ value: found, revision: found.revision, claim })
+        const result = await this.#writeChange({ value: found, revision: found.revision, claim })
         // A rejection at the same revision shows that the claim belongs to another process.
         if (result.isDone || result.found?.revision === found.revision) return
         found = result.found
@@ -198,16 +200,16 @@ export class KeyQueue {
    */
   async #changeInPlace(): Promise<void> {
     let outcomes: readonly OperationResult[] = []
-    this.#roundSize = this.#waiting.length
+    this.#roundSize = this.#pendingOperations.length
     await this.#deps.engine.changeInPlace?.(this.#deps.store, this.#key, (found) => {
-      const draft = this.#buildDraft(found)
+      const draft = this.#applyOperations(found)
       outcomes = draft.outcomes
       return isSameValue(draft.value, found) ? undefined : { value: draft.value }
     })
-    this.#settle(outcomes)
+    this.#settleOperations(outcomes)
   }
 
-  #change(change: ItemChange): ReturnType<EngineStores['change']> {
+  #writeChange(change: ItemChange): ReturnType<EngineStores['change']> {
     return this.#deps.engine.change(this.#deps.store, this.#key, change)
   }
 
@@ -215,22 +217,22 @@ export class KeyQueue {
    * Fails the current round. Only the writes in the draft were sent, so after a transient failure, the other operations
    * are retried in another round.
    */
-  #fail(error: unknown): void {
+  #failRound(error: unknown): void {
     const [{ isTransient }, forUnsent] = [getFailureInfo(error), markUnsent(error)]
     const kept: PendingOperation[] = []
-    this.#waiting.splice(0, this.#roundSize).forEach((waiting, at) => {
-      if (at < (this.#draftSize ?? Infinity) && waiting.operation.kind !== 'get') waiting.reject(error)
+    this.#pendingOperations.splice(0, this.#roundSize).forEach((waiting, at) => {
+      if (at < (this.#appliedCount ?? Infinity) && waiting.operation.kind !== 'get') waiting.reject(error)
       else if (isTransient) kept.push(waiting)
       else waiting.reject(forUnsent)
     })
-    this.#waiting = kept.concat(this.#waiting)
+    this.#pendingOperations = kept.concat(this.#pendingOperations)
   }
 
-  #buildDraft(found: ItemValue | undefined): Draft {
+  #applyOperations(found: ItemValue | undefined): TentativeResult {
     const outcomes: OperationResult[] = []
     let value = found
     let bytes = 0
-    for (const { operation } of this.#waiting.slice(0, Math.min(this.#roundSize, maxRoundOperations))) {
+    for (const { operation } of this.#pendingOperations.slice(0, Math.min(this.#roundSize, maxRoundOperations))) {
       if (operation.kind === 'update') {
         try {
           const [next, result] = operation.apply(value)
@@ -245,12 +247,12 @@ export class KeyQueue {
       }
       if ((bytes += value?.bytes.length ?? 0) >= maxRoundBytes) break
     }
-    this.#draftSize = outcomes.length
+    this.#appliedCount = outcomes.length
     return { value, outcomes }
   }
 
-  #settle(outcomes: readonly OperationResult[]): void {
-    this.#waiting.splice(0, outcomes.length).forEach(({ resolve, reject }, at) => {
+  #settleOperations(outcomes: readonly OperationResult[]): void {
+    this.#pendingOperations.splice(0, outcomes.length).forEach(({ resolve, reject }, at) => {
       const outcome = outcomes[at] as OperationResult
       if ('error' in outcome) reject(outcome.error)
       else resolve(outcome.result)

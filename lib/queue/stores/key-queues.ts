@@ -1,4 +1,4 @@
-import { refTimers } from '../../common/async/timers.js'
+import { createRefTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { requireCapability } from '../capabilities.js'
@@ -24,8 +24,8 @@ export class KeyQueues {
   readonly engine: Capabilities
   readonly clock: Clock
   /** The stores that have in-flight operations. Bounded by the number of concurrent calls. */
-  readonly #stores = new Map<string, ActiveStore>()
-  readonly #tracked = new Set<Promise<void>>()
+  readonly #activeStores = new Map<string, ActiveStore>()
+  readonly #bulkOperations = new Set<Promise<void>>()
 
   constructor(engine: Capabilities, clock: Clock) {
     this.engine = engine
@@ -33,18 +33,18 @@ export class KeyQueues {
   }
 
   get isIdle(): boolean {
-    return this.#stores.size + this.#tracked.size === 0
+    return this.#activeStores.size + this.#bulkOperations.size === 0
   }
 
   /** Runs an operation after all earlier operations on the same key. */
   add(store: string, key: string, operation: Operation): Promise<unknown> {
-    const active = this.#stores.get(store) ?? this.#activateStore(store)
+    const active = this.#activeStores.get(store) ?? this.#activateStore(store)
     const { queues } = active
     let queue = queues.get(key)
     if (queue === undefined) {
       queue = new KeyQueue(active, key, () => {
         queues.delete(key)
-        if (queues.size === 0) this.#stores.delete(store)
+        if (queues.size === 0) this.#activeStores.delete(store)
       })
       queues.set(key, queue)
     }
@@ -54,28 +54,28 @@ export class KeyQueues {
   /** Runs an operation that affects many keys, and makes {@link KeyQueues.drain} wait for it. */
   track(run: () => Promise<void>): Promise<void> {
     const running = run()
-    this.#tracked.add(running)
-    return running.finally(() => this.#tracked.delete(running))
+    this.#bulkOperations.add(running)
+    return running.finally(() => this.#bulkOperations.delete(running))
   }
 
   /** Resolves when all currently pending operations on a store's keys have finished. */
   async settled(store: string): Promise<void> {
     await Promise.allSettled(
-      Array.from(this.#stores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),
+      Array.from(this.#activeStores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),
     )
   }
 
   /** Resolves when the currently pending operations have finished, or after five seconds. */
   async drain(): Promise<void> {
-    const ends = [...this.#tracked, ...Array.from(this.#stores.keys(), (store) => this.settled(store))]
-    await settledWithin(refTimers(this.clock), shutdownTimeoutMs, ends)
+    const ends = [...this.#bulkOperations, ...Array.from(this.#activeStores.keys(), (store) => this.settled(store))]
+    await settledWithin(createRefTimers(this.clock), shutdownTimeoutMs, ends)
   }
 
   #activateStore(store: string): ActiveStore {
     const engine = requireCapability(this.engine, 'stores', 'queue.store()')
     const limit = new Semaphore(roundLimits)
     const active = { engine, store, clock: this.clock, limit, queues: new Map<string, KeyQueue>() }
-    this.#stores.set(store, active)
+    this.#activeStores.set(store, active)
     return active
   }
 }

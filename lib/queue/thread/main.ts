@@ -21,7 +21,7 @@ if (port === null) throw new Error('must run in a worker thread')
 const consumers = new Map<number, EngineConsumer>()
 /** The functions that stop each watch, by request serial number. */
 const watches = new Map<number, () => void>()
-const held = new Map<number, Delivery>()
+const heldDeliveries = new Map<number, Delivery>()
 /**
  * The held locks (`locks`) and the controllers that abort pending lock requests (`lockWaits`), by request serial
  * number.
@@ -29,8 +29,8 @@ const held = new Map<number, Delivery>()
 const locks = new Map<number, EngineLock>()
 const lockWaits = new Map<number, AbortController>()
 
-const mailbox = new MessageBatcher<ThreadReport>(port)
-const report = (what: ThreadReport): void => mailbox.send(what)
+const reportBatcher = new MessageBatcher<ThreadReport>(port)
+const report = (what: ThreadReport): void => reportBatcher.send(what)
 
 /** Crashes the thread with an uncaught error, so that the main thread replaces it. */
 function crashThread(why: Error): void {
@@ -52,10 +52,10 @@ async function callWithDelivery(
   rule: DeliveryRule,
   [id, ...args]: readonly unknown[],
 ): Promise<unknown> {
-  const delivery = held.get(id as number)
+  const delivery = heldDeliveries.get(id as number)
   if (delivery === undefined) return rule.resultIfEnded
   const result = await method(delivery, ...args)
-  if (rule.endsDelivery(result)) held.delete(delivery.id)
+  if (rule.endsDelivery(result)) heldDeliveries.delete(delivery.id)
   return result
 }
 
@@ -94,7 +94,7 @@ function createCallbackHandlers(engine: Engine): CallbackHandlers {
   return {
     consume: async ([service, concurrency], serial) => {
       const consumer = await engine.consume(service, concurrency, (delivery) => {
-        held.set(delivery.id, delivery)
+        heldDeliveries.set(delivery.id, delivery)
         report({ kind: 'deliver', consumer: serial, delivery })
       })
       consumers.set(serial, consumer)

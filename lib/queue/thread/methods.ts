@@ -8,13 +8,13 @@ import type { Capability, Delivery, Engine, LockRequest } from '../engine.js'
 export type AnyMethod = (...args: unknown[]) => unknown
 type Callback = (...args: never[]) => unknown
 
-type Entries<T, Prefix extends string> = {
+type MethodEntries<T, Prefix extends string> = {
   [Name in keyof T & string]: NonNullable<T[Name]> extends Callback ? [`${Prefix}${Name}`, NonNullable<T[Name]>] : never
 }[keyof T & string]
 
 type MethodEntry =
-  | Entries<Engine, ''>
-  | { [Name in Capability]: Entries<NonNullable<Engine[Name]>, `${Name}.`> }[Exclude<Capability, 'transactions'>]
+  | MethodEntries<Engine, ''>
+  | { [Name in Capability]: MethodEntries<NonNullable<Engine[Name]>, `${Name}.`> }[Exclude<Capability, 'transactions'>]
 
 /** The methods that an engine in a thread may have, by path. */
 export type EngineMethods = Omit<{ [Entry in MethodEntry as Entry[0]]: Entry[1] }, 'random' | 'stores.changeInPlace'>
@@ -28,7 +28,7 @@ type PathsTaking<Argument> = {
  * The paths of methods that need special code in the client, because they take a callback or don't return a promise.
  * This type makes the compiler enforce that.
  */
-export type SpecialPath =
+export type CustomProxyPath =
   | PathsTaking<Callback | LockRequest>
   | { [Path in MethodPath]: ReturnType<EngineMethods[Path]> extends Promise<unknown> ? never : Path }[MethodPath]
 

@@ -1,6 +1,6 @@
 import type { AdapterHub, LocalServer } from '../hub.js'
 import type { MessageImportance } from '../remote-peer.js'
-import type { Position, SequenceTracker } from './positions.js'
+import type { SenderPosition, SequenceTracker } from './positions.js'
 
 /** Sent in place of a Socket.IO response type to mark a recovery message. Servers on 1.1.0 ignore it. */
 export const recoveryMessageType = 'recovery'
@@ -13,11 +13,11 @@ const joinWindowMs = 2_000
 
 /** Included in every recovery message. It arrives after all packets that its sender has sent so far. */
 interface ServerStatus {
-  readonly own: Position
+  readonly own: SenderPosition
   /** The live servers that respond to recovery messages. */
   readonly servers: readonly string[]
   /** The positions of other recent senders: servers that are gone, are on 1.1.0, or have only just been discovered. */
-  readonly silent: readonly Position[]
+  readonly silent: readonly SenderPosition[]
 }
 
 interface RecoveryMessage {
@@ -44,25 +44,28 @@ export class RecoveryChannel {
   windowMs = 0
   readonly #hub: AdapterHub
   readonly #server: LocalServer
-  readonly #positions: SequenceTracker
+  readonly #sequences: SequenceTracker
   readonly #openedAt: number
   /** Servers that have sent a status. A failed server is kept, because it may return. */
   readonly #respondingServers = new Set<string>()
-  readonly #pending = new Map<number, { readonly to: string; end(response?: RecoveryResponse<unknown>): void }>()
+  readonly #pendingRequests = new Map<
+    number,
+    { readonly to: string; end(response?: RecoveryResponse<unknown>): void }
+  >()
   /** The highest sequence number that other servers have recently reported for each sender. */
-  readonly #expected = new Map<string, number>()
+  readonly #expectedSequences = new Map<string, number>()
   #lastRequestId = 0
 
   constructor(hub: AdapterHub, server: LocalServer, positions: SequenceTracker) {
     this.#hub = hub
     this.#server = server
-    this.#positions = positions
+    this.#sequences = positions
     this.#openedAt = hub.clock.now()
   }
 
   /** The live servers that respond to recovery messages, in the order in which they were discovered. */
   get servers(): string[] {
-    const live = new Set(this.#hub.others(this.#server))
+    const live = new Set(this.#hub.otherLiveServers(this.#server))
     return [...this.#respondingServers].filter((uid) => live.has(uid))
   }
 
@@ -82,9 +85,9 @@ export class RecoveryChannel {
   }
 
   /** The positions of this server, the other live servers, and recent senders. */
-  get positions(): Position[] {
-    const live = new Set(this.#hub.others(this.#server))
-    return [this.#positions.own, ...this.#positions.others(([uid, , ageMs]) => live.has(uid) || ageMs < this.windowMs)]
+  get positions(): SenderPosition[] {
+    const live = new Set(this.#hub.otherLiveServers(this.#server))
+    return [this.#sequences.own, ...this.#sequences.others(([uid, , ageMs]) => live.has(uid) || ageMs < this.windowMs)]
   }
 
   /** Sends this server's status to another server, which responds with its own. */
@@ -98,11 +101,11 @@ export class RecoveryChannel {
     return new Promise((resolve) => {
       const end = (response?: RecoveryResponse<unknown>): void => {
         cancel()
-        this.#pending.delete(id)
+        this.#pendingRequests.delete(id)
         resolve(response as RecoveryResponse<Body> | undefined)
       }
       const cancel = this.#hub.clock.after(recoveryTimeoutMs, end)
-      this.#pending.set(id, { to, end })
+      this.#pendingRequests.set(id, { to, end })
       this.#send(to, { id, method, body })
     })
   }
@@ -110,15 +113,15 @@ export class RecoveryChannel {
   async receive(from: string, message: unknown): Promise<void> {
     const { id, method, body, status } = message as RecoveryMessage
     this.#applyStatus(from, status)
-    if (method === undefined) return this.#pending.get(id)?.end({ body, status })
+    if (method === undefined) return this.#pendingRequests.get(id)?.end({ body, status })
     // Only the response to a claim carries packets.
     const importance = method === 'claim' ? 'packet' : 'optional'
     this.#send(from, { id, body: await this.handlers.get(method)?.(body as never, from) }, importance)
   }
 
   handleServerLost(uid: string): void {
-    for (const { to, end } of this.#pending.values()) if (to === uid) end()
-    if (this.windowMs === 0 || this.#positions.lastSequence(uid) === 0) return
+    for (const { to, end } of this.#pendingRequests.values()) if (to === uid) end()
+    if (this.windowMs === 0 || this.#sequences.lastSequence(uid) === 0) return
     // The lost server's last packets may have reached only some servers, so compare positions. Wait a microtask,
     // because the hub lists the server again immediately if its stream merely restarted.
     queueMicrotask(() => {
@@ -135,30 +138,31 @@ export class RecoveryChannel {
     }
     // Sequence numbers aren't tracked if recovery is disabled.
     if (this.windowMs === 0) return
-    this.#positions.advanceTo(own)
+    this.#sequences.advanceTo(own)
     for (const position of silent)
-      if (position[1] > this.#positions.lastSequence(position[0])) this.#expectPackets(position)
+      if (position[1] > this.#sequences.lastSequence(position[0])) this.#expectPackets(position)
   }
 
   /**
    * Handles a report that another server has packets that this one lacks. They may still be in flight, even from an
    * unknown sender, so wait before treating them as a gap.
    */
-  #expectPackets([uid, number, ageMs]: Position): void {
-    if (number <= (this.#expected.get(uid) ?? 0)) return
+  #expectPackets([uid, number, ageMs]: SenderPosition): void {
+    if (number <= (this.#expectedSequences.get(uid) ?? 0)) return
     const { clock } = this.#hub
     const sentAt = clock.now() - ageMs
-    this.#expected.set(uid, number)
+    this.#expectedSequences.set(uid, number)
     clock.after(recoveryTimeoutMs, () => {
-      if (this.#expected.get(uid) === number) this.#expected.delete(uid)
-      if (!this.#hub.others(this.#server).includes(uid)) this.#positions.advanceTo([uid, number, clock.now() - sentAt])
+      if (this.#expectedSequences.get(uid) === number) this.#expectedSequences.delete(uid)
+      if (!this.#hub.otherLiveServers(this.#server).includes(uid))
+        this.#sequences.advanceTo([uid, number, clock.now() - sentAt])
     })
   }
 
   #send(to: string, message: Omit<RecoveryMessage, 'status'>, importance: MessageImportance = 'optional'): void {
     const { servers } = this
-    const silent = this.#positions.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
-    const status: ServerStatus = { own: this.#positions.own, servers, silent }
+    const silent = this.#sequences.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
+    const status: ServerStatus = { own: this.#sequences.own, servers, silent }
     this.#hub.respond(this.#server, to, [recoveryMessageType, { ...message, status }], importance)
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock } from '../../common/time/clock.js'
 
 /** The sequence number and age of a server's latest packet. Using an age means that clocks don't need to agree. */
-export type Position = readonly [uid: string, number: number, ageMs: number]
+export type SenderPosition = readonly [uid: string, number: number, ageMs: number]
 
 /** A range of packets from one sender that will never arrive. */
 export interface PacketGap {
@@ -63,14 +63,14 @@ export class SequenceTracker {
     this.#sentAt = this.#clock.now()
   }
 
-  get own(): Position {
+  get own(): SenderPosition {
     return [this.#uid, this.#sequence, this.#sentAt === undefined ? 0 : this.#clock.now() - this.#sentAt]
   }
 
   /** Returns the other servers' positions that satisfy `predicate`. */
-  others(predicate: (position: Position) => boolean): Position[] {
+  others(predicate: (position: SenderPosition) => boolean): SenderPosition[] {
     const now = this.#clock.now()
-    return [...this.#senders].map(([uid, { number, at }]): Position => [uid, number, now - at]).filter(predicate)
+    return [...this.#senders].map(([uid, { number, at }]): SenderPosition => [uid, number, now - at]).filter(predicate)
   }
 
   lastSequence(uid: string): number {
@@ -80,22 +80,22 @@ export class SequenceTracker {
   recordArrival(uid: string, number: number): void {
     const now = this.#clock.now()
     this.#skipTo(uid, number - 1, now)
-    if (number > this.lastSequence(uid)) this.#set(uid, number, now)
+    if (number > this.lastSequence(uid)) this.#setSenderPosition(uid, number, now)
   }
 
   /** Advances a sender to a position up to which no more packets will arrive, and reports a gap if any are missing. */
-  advanceTo([uid, number, ageMs]: Position): void {
+  advanceTo([uid, number, ageMs]: SenderPosition): void {
     if (uid !== this.#uid) this.#skipTo(uid, number, this.#clock.now() - ageMs)
   }
 
   #skipTo(uid: string, number: number, at: number): void {
     const known = this.#senders.get(uid)
     if (known !== undefined && number <= known.number) return
-    this.#set(uid, number, at)
+    this.#setSenderPosition(uid, number, at)
     if (number > 0) this.onGap({ uid, number, at, isFirstContact: known === undefined })
   }
 
-  #set(uid: string, number: number, at: number): void {
+  #setSenderPosition(uid: string, number: number, at: number): void {
     this.#senders.set(uid, { number, at })
     if (this.#senders.size <= maxSenders) return
     const [oldestSender] = [...this.#senders].reduce((a, b) => (b[1].at < a[1].at && b[0] !== uid ? b : a))

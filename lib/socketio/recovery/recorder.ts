@@ -34,11 +34,11 @@ export class SessionRecorder {
   readonly #adapter: Adapter
   readonly #uid: string
   readonly #clock: Clock
-  readonly #positions: SequenceTracker
+  readonly #sequences: SequenceTracker
   readonly #sessions: SessionTable
   readonly #transfers: SessionTransfers
   /** Called with the number of connections that were closed because of a gap. */
-  onClosed: (count: number) => void = () => undefined
+  onConnectionsClosed: (count: number) => void = () => undefined
   #offsetCounter = 0
 
   constructor(
@@ -52,7 +52,7 @@ export class SessionRecorder {
     this.#adapter = adapter
     this.#uid = uid
     this.#clock = clock
-    this.#positions = positions
+    this.#sequences = positions
     this.#sessions = sessions
     this.#transfers = transfers
     positions.onGap = (gap) => this.#handleGap(gap)
@@ -72,7 +72,7 @@ export class SessionRecorder {
     opts: BroadcastOptions,
   ): [data: readonly unknown[], opts: BroadcastOptions] {
     if (number !== undefined && number !== untrackedSequence) this.#trackSequence(uid, number, opts)
-    else if (number === undefined && uid !== this.#uid) this.#transfers.recordUnnumbered()
+    else if (number === undefined && uid !== this.#uid) this.#transfers.recordUnsequencedPacket()
     const offset = `${this.#uid.slice(0, offsetUidLength)}-${(++this.#offsetCounter).toString(36)}`
     const sessions = this.#sessions.findDisconnected(opts)
     for (const sid of this.#socketIdsIn(opts)) {
@@ -131,10 +131,10 @@ export class SessionRecorder {
   }
 
   #trackSequence(uid: string, number: number, { rooms }: Audience): void {
-    if (uid !== this.#uid) return this.#positions.recordArrival(uid, number)
+    if (uid !== this.#uid) return this.#sequences.recordArrival(uid, number)
     // Don't record the time for `socket.emit`, which doesn't affect other servers. A new server may emit to its clients
     // before it has discovered the others.
-    if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#positions.recordSendTime()
+    if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#sequences.recordSendTime()
   }
 
   /** Returns undefined if the packet can't be encoded. */
@@ -161,7 +161,7 @@ export class SessionRecorder {
       socket.conn.close()
     }
     this.#sessions.all().forEach(apply)
-    if (closed > 0) this.onClosed(closed)
+    if (closed > 0) this.onConnectionsClosed(closed)
     this.#transfers.recordChange(apply)
   }
 }

@@ -36,7 +36,7 @@ const retryDelayMs = 25
 const handoffTimeoutMs = 8_000
 /** Maximum number of sessions to hand off in one request. */
 const maxHandoffBatchSize = 1_000
-const maxPidLength = 64
+const maxPrivateIdLength = 64
 
 /**
  * Implements Socket.IO's connection state recovery for one namespace on one server.
@@ -52,8 +52,8 @@ export class SessionRecovery {
   readonly #sessions: SessionTable
   readonly #lookup: SessionLookup
   readonly #transfers: SessionTransfers
-  readonly #durationMs: number
-  readonly #heartbeatMs: number
+  readonly #maxDisconnectionMs: number
+  readonly #heartbeatTimeoutMs: number
   #pendingHandoff: Promise<void> | undefined
   #isClosed = false
 
@@ -64,15 +64,15 @@ export class SessionRecovery {
     this.#adapter = adapter
     this.#clock = clock
     this.#channel = channel
-    this.#durationMs = connectionStateRecovery ? connectionStateRecovery.maxDisconnectionDuration : 0
-    this.#heartbeatMs = pingInterval + pingTimeout
-    this.#sessions = new SessionTable(clock, this.#heartbeatMs)
+    this.#maxDisconnectionMs = connectionStateRecovery ? connectionStateRecovery.maxDisconnectionDuration : 0
+    this.#heartbeatTimeoutMs = pingInterval + pingTimeout
+    this.#sessions = new SessionTable(clock, this.#heartbeatTimeoutMs)
     this.#transfers = new SessionTransfers(clock, channel, positions, this.#sessions, ({ sid }) =>
-      this.#disconnect(sid),
+      this.#disconnectSocket(sid),
     )
     this.#lookup = new SessionLookup(uid, channel, (pid) => this.#hasSession(pid))
     this.recorder = new SessionRecorder(adapter, uid, clock, positions, this.#sessions, this.#transfers)
-    channel.windowMs = this.#durationMs + this.#heartbeatMs
+    channel.windowMs = this.#maxDisconnectionMs + this.#heartbeatTimeoutMs
     channel.handlers.set('take', (pids: string[], from) => this.#acceptHandoff(from, pids))
   }
 
@@ -89,7 +89,7 @@ export class SessionRecovery {
     const session = this.#sessions.bySid(sid)
     if (session?.state !== 'connected') return
     if (session.mayHaveGaps) return this.#sessions.delete(session)
-    const until = this.#clock.now() + this.#durationMs
+    const until = this.#clock.now() + this.#maxDisconnectionMs
     this.#sessions.update(session, { state: 'away', until, rooms: new Set(rooms), data })
   }
 
@@ -107,7 +107,7 @@ export class SessionRecovery {
    * guaranteed.
    */
   async restore(pid: string, offset: string): Promise<Session | undefined> {
-    if (pid.length > maxPidLength || !isOffset(offset) || this.#channel.hasLeft) return undefined
+    if (pid.length > maxPrivateIdLength || !isOffset(offset) || this.#channel.hasLeft) return undefined
     let misses = 0
     for (
       let end = this.#clock.now() + recoveryTimeoutMs;
@@ -126,7 +126,7 @@ export class SessionRecovery {
       } else if (lookup.isAlone && this.#channel.isJoining) continue
       // Look twice, because a single lookup can miss a session that is moving between servers.
       else if (++misses === 2) break
-      if (!this.#isLeaving && this.#sessions.byPid(pid) !== undefined) return this.#resume(pid, offset)
+      if (!this.#isLeaving && this.#sessions.byPid(pid) !== undefined) return this.#resumeSession(pid, offset)
     }
     return undefined
   }
@@ -178,10 +178,10 @@ export class SessionRecovery {
     return this.#sessions.byPid(pid) !== undefined || this.#transfers.isIncoming(pid)
   }
 
-  #resume(pid: string, offset: string): Session | undefined {
+  #resumeSession(pid: string, offset: string): Session | undefined {
     const session = this.#transfers.reclaim([pid, offset])
     if (session === undefined) return undefined
-    this.#sessions.update(session, { state: 'resuming', until: this.#clock.now() + this.#heartbeatMs })
+    this.#sessions.update(session, { state: 'resuming', until: this.#clock.now() + this.#heartbeatTimeoutMs })
     session.replayedCount = session.packets.length
     // A client buffers replayed packets until it is connected, and keeps them if the connection fails first. If it
     // returns with this same offset, there is no way to tell how many of them it has.
@@ -200,7 +200,7 @@ export class SessionRecovery {
       socket.packet({ type: eventPacketType, data })
   }
 
-  #disconnect(sid: string): void {
+  #disconnectSocket(sid: string): void {
     const socket = this.#adapter.nsp.sockets.get(sid) as Socket | undefined
     // Without `discard`, closing would wait for the client.
     socket?.conn.close(true)

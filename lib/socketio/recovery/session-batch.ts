@@ -29,12 +29,12 @@ const fullBatchBytes = 4 << 20
 /** Maximum size of a session, chosen so that it still fits in a message after a nearly full batch. */
 const maxSessionBytes = maxMessageBytes - 4 * fullBatchBytes
 /** An upper bound on the encoded size of a packet's offset and index, or of a sender's sequence number entry. */
-const entryBytes = 32
+const maxEntryOverheadBytes = 32
 
 /** Builds a {@link SessionBatch}. */
 export class SessionPacker {
   readonly batch: SessionBatch = { packets: [], sessions: [] }
-  readonly #indexes = new Map<StoredPacket, number>()
+  readonly #packetIndexes = new Map<StoredPacket, number>()
   #bytes = 0
 
   get isFull(): boolean {
@@ -51,20 +51,22 @@ export class SessionPacker {
     } catch (error) {
       return warnSessionSkipped(`its socket.data cannot be encoded (${String(error)})`, 'ERR_VALUE')
     }
-    let bytes = data.length + Buffer.byteLength(rooms.join()) + entryBytes * (2 + handled.length) + 5 * packets.length
-    for (const packet of packets) if (!this.#indexes.has(packet)) bytes += entryBytes + packet.bytes.length
+    let bytes =
+      data.length + Buffer.byteLength(rooms.join()) + maxEntryOverheadBytes * (2 + handled.length) + 5 * packets.length
+    for (const packet of packets)
+      if (!this.#packetIndexes.has(packet)) bytes += maxEntryOverheadBytes + packet.bytes.length
     if (bytes > maxSessionBytes)
       return warnSessionSkipped(`its packets exceed ${maxSessionBytes >> 20} MiB`, 'ERR_TOO_LARGE')
     this.#bytes += bytes
-    const indexes = packets.map((packet) => this.#indexOf(packet))
+    const indexes = packets.map((packet) => this.#getOrAddPacket(packet))
     this.batch.sessions.push([sid, pid, now - since, until - now, rooms, data, baseOffset, indexes, handled])
   }
 
-  #indexOf(packet: StoredPacket): number {
-    let index = this.#indexes.get(packet)
+  #getOrAddPacket(packet: StoredPacket): number {
+    let index = this.#packetIndexes.get(packet)
     if (index === undefined) {
       index = this.batch.packets.push([packet.offset, packet.bytes]) - 1
-      this.#indexes.set(packet, index)
+      this.#packetIndexes.set(packet, index)
     }
     return index
   }

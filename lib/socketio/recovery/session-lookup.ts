@@ -1,5 +1,5 @@
 import type { RecoveryChannel } from './channel.js'
-import type { Position } from './positions.js'
+import type { SenderPosition } from './positions.js'
 
 /**
  * The result of a lookup that all live servers responded to. This implies that their earlier packets have either
@@ -9,7 +9,7 @@ export interface LookupResult {
   /** Maps each session's private ID to the server that holds it. */
   readonly holders: ReadonlyMap<string, string>
   /** The highest positions that other servers have seen for senders that don't respond or are gone. */
-  readonly silent: readonly Position[]
+  readonly silent: readonly SenderPosition[]
   readonly isAlone: boolean
 }
 
@@ -61,7 +61,7 @@ export class SessionLookup {
     ])
     missing.delete(this.#uid)
     const holders = new Map<string, string>()
-    const silent = new Map<string, Position>()
+    const silent = new Map<string, SenderPosition>()
     queried.forEach((uid, i) => {
       const response = responses[i]
       if (response === undefined) return

@@ -79,16 +79,16 @@ export class ClientSession {
   acknowledge(offset: string): boolean {
     if (offset === this.baseOffset) return true
     const count = this.packets.findIndex((packet) => packet.offset === offset) + 1
-    this.#drop(count)
+    this.#dropOldestPackets(count)
     return count > 0
   }
 
   dropBefore(time: number): void {
     const kept = this.packets.findIndex(({ at }) => at >= time)
-    this.#drop(kept < 0 ? this.packets.length : kept)
+    this.#dropOldestPackets(kept < 0 ? this.packets.length : kept)
   }
 
-  #drop(count: number): void {
+  #dropOldestPackets(count: number): void {
     if (count === 0) return
     this.baseOffset = this.packets[count - 1]!.offset
     this.packets = this.packets.slice(count)

@@ -1,7 +1,7 @@
 import type { Clock } from '../../common/time/clock.js'
 import { recoveryTimeoutMs, type RecoveryChannel } from './channel.js'
 import { SessionPacker, type SessionBatch, unpackSessions } from './session-batch.js'
-import type { Position, SequenceTracker } from './positions.js'
+import type { SenderPosition, SequenceTracker } from './positions.js'
 import type { ClientSession } from './session.js'
 import type { SessionTable } from './sessions.js'
 import type { LookupResult } from './session-lookup.js'
@@ -15,7 +15,7 @@ interface ClaimRequest {
    * The holding server must have added the packets up to these positions. The claiming server adds those after the
    * holder's own.
    */
-  readonly positions: readonly Position[]
+  readonly positions: readonly SenderPosition[]
 }
 
 /**
@@ -31,21 +31,24 @@ interface PendingChange {
 const catchUpTimeoutMs = recoveryTimeoutMs - 1_000
 const pollIntervalMs = 5
 /** How long a packet without a sequence number may still be in flight to one server after it has reached another. */
-const unnumberedWindowMs = 30_000
+const unsequencedWindowMs = 30_000
 
 /** Moves sessions from one server to another, so that each packet is added to a session by exactly one of them. */
 export class SessionTransfers {
   readonly #clock: Clock
   readonly #channel: RecoveryChannel
-  readonly #positions: SequenceTracker
+  readonly #sequences: SequenceTracker
   readonly #sessions: SessionTable
   readonly #disconnect: (session: ClientSession) => void
   /** The private IDs of the sessions that are being transferred here. */
   readonly #incomingPids = new Set<string>()
   /** The claims that are about to be sent, keyed by the server that holds the sessions. */
-  readonly #batches = new Map<string, { readonly claims: SessionClaim[]; readonly result: Promise<boolean> }>()
+  readonly #pendingClaimsByHolder = new Map<
+    string,
+    { readonly claims: SessionClaim[]; readonly result: Promise<boolean> }
+  >()
   #lastChange: PendingChange = {}
-  #lastUnnumberedAt = -Infinity
+  #lastUnsequencedAt = -Infinity
 
   /** @param disconnect closes a session's socket, which changes the session's state to `away` */
   constructor(
@@ -57,7 +60,7 @@ export class SessionTransfers {
   ) {
     this.#clock = clock
     this.#channel = channel
-    this.#positions = positions
+    this.#sequences = positions
     this.#sessions = sessions
     this.#disconnect = disconnect
     channel.handlers.set('claim', (claims: ClaimRequest) => this.#grantClaims(claims))
@@ -80,8 +83,8 @@ export class SessionTransfers {
    * Records a packet from a 1.1.0 server with recovery disabled. It has no sequence number, so two servers can't agree
    * on which of them adds it to a session.
    */
-  recordUnnumbered(): void {
-    this.#lastUnnumberedAt = this.#clock.now()
+  recordUnsequencedPacket(): void {
+    this.#lastUnsequencedAt = this.#clock.now()
   }
 
   /**
@@ -89,18 +92,18 @@ export class SessionTransfers {
    * one request, so each packet is sent once for all of their clients. Resolves to whether any session arrived.
    */
   fetch(holder: string, wanted: readonly SessionClaim[], lookup: LookupResult): Promise<boolean> {
-    let batch = this.#batches.get(holder)
+    let batch = this.#pendingClaimsByHolder.get(holder)
     if (batch === undefined) {
       const claims: SessionClaim[] = []
-      batch = { claims, result: Promise.resolve().then(() => this.#claim(holder, claims, lookup)) }
-      this.#batches.set(holder, batch)
+      batch = { claims, result: Promise.resolve().then(() => this.#sendClaims(holder, claims, lookup)) }
+      this.#pendingClaimsByHolder.set(holder, batch)
     }
     batch.claims.push(...wanted)
     return batch.result
   }
 
-  async #claim(holder: string, wanted: readonly SessionClaim[], { silent }: LookupResult): Promise<boolean> {
-    this.#batches.delete(holder)
+  async #sendClaims(holder: string, wanted: readonly SessionClaim[], { silent }: LookupResult): Promise<boolean> {
+    this.#pendingClaimsByHolder.delete(holder)
     const claims = wanted.filter(([pid]) => !this.#incomingPids.has(pid))
     const first = this.#lastChange
     const askedAt = this.#clock.now()
@@ -111,7 +114,7 @@ export class SessionTransfers {
       positions,
     } satisfies ClaimRequest)
     for (const [pid] of claims) this.#incomingPids.delete(pid)
-    if (response?.body === undefined || this.#hasRecentUnnumbered) return false
+    if (response?.body === undefined || this.#hasRecentUnsequenced) return false
     for (const session of unpackSessions(response.body, askedAt)) {
       this.#sessions.add(session)
       for (let each = first.next; each !== undefined; each = each.next) {
@@ -125,10 +128,10 @@ export class SessionTransfers {
    * Waits until the given sessions have received all packets up to `positions`. Discards any session that doesn't catch
    * up in time.
    */
-  async catchUp(pids: readonly string[], positions: readonly Position[]): Promise<void> {
+  async catchUp(pids: readonly string[], positions: readonly SenderPosition[]): Promise<void> {
     const start = this.#clock.now()
     for (;;) {
-      const ahead = positions.filter(([uid, number]) => number > this.#positions.lastSequence(uid))
+      const ahead = positions.filter(([uid, number]) => number > this.#sequences.lastSequence(uid))
       const lacking = pids
         .flatMap((pid) => this.#sessions.byPid(pid) ?? [])
         .filter((session) => {
@@ -156,8 +159,8 @@ export class SessionTransfers {
     return undefined
   }
 
-  get #hasRecentUnnumbered(): boolean {
-    return this.#clock.now() - this.#lastUnnumberedAt < unnumberedWindowMs
+  get #hasRecentUnsequenced(): boolean {
+    return this.#clock.now() - this.#lastUnsequencedAt < unsequencedWindowMs
   }
 
   async #grantClaims({ claims, positions }: ClaimRequest): Promise<SessionBatch> {
@@ -172,7 +175,8 @@ export class SessionTransfers {
       const session = this.reclaim(claim)
       if (session === undefined) continue
       this.#sessions.delete(session)
-      if (!this.#hasRecentUnnumbered) packer.add(session, this.#handledSequences(session, senders), this.#clock.now())
+      if (!this.#hasRecentUnsequenced)
+        packer.add(session, this.#getHandledSequences(session, senders), this.#clock.now())
     }
     return packer.batch
   }
@@ -181,12 +185,12 @@ export class SessionTransfers {
    * Returns, for each sender, the sequence number of the last packet that the session's next server doesn't need to
    * add.
    */
-  #handledSequences(session: ClientSession, senders: readonly string[]): [uid: string, number: number][] {
-    const handled = new Map(senders.map((uid) => [uid, this.#positions.lastSequence(uid)]))
+  #getHandledSequences(session: ClientSession, senders: readonly string[]): [uid: string, number: number][] {
+    const handled = new Map(senders.map((uid) => [uid, this.#sequences.lastSequence(uid)]))
     // After a fast deploy, the session can contain packets from a sender that neither server knows. Without this entry,
     // they would look like a gap when a later server learns of that sender.
     for (const [uid, number] of session.handledSequences ?? []) {
-      if (number > this.#positions.lastSequence(uid)) handled.set(uid, number)
+      if (number > this.#sequences.lastSequence(uid)) handled.set(uid, number)
     }
     return [...handled]
   }

@@ -3,21 +3,21 @@ import { TelepathineError } from '../../common/errors.js'
 import { toOwnedBytes } from '../../common/codec/values.js'
 import { PendingLimit } from './pending-limit.js'
 import { CallFlag, callFormShift } from '../wire/call-message.js'
-import { type Routing, workerInfo } from '../routing/chooser.js'
+import { type Routing, toWorkerInfo } from '../routing/chooser.js'
 import { CallError, noWorkerError } from '../errors.js'
 import { currentHandler, type HandlerContext } from '../server/handler.js'
 import {
   type CallSettings,
-  callSettings,
+  parseCallSettings,
   type DispatcherSettings,
-  gatherSettings,
+  parseGatherOptions,
   encodeName,
   defaultCallTimeoutMs,
 } from '../options.js'
 import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
 import { encodePayload, type PayloadForm, getPayloadForm } from '../wire/payload.js'
 import type { MessageRouter } from '../wire/message-router.js'
-import { callKind, CallTrace, type RequestTrace } from '../tracing.js'
+import { getCallKind, CallTrace, type RequestTrace } from '../tracing.js'
 import type { CallOptions, Gathered, GatherOptions, Selector, ValueStream, WorkerInfo } from '../types.js'
 import { ChunkStream } from './chunks.js'
 import { GatherCollector } from './gather.js'
@@ -55,24 +55,24 @@ export class Caller {
 
   request<T>(name: string, input: unknown, options: CallOptions | undefined, trace?: RequestTrace): Promise<T> {
     return new Promise<T>((resolve, reject) => {
-      const settings = callSettings(options)
+      const settings = parseCallSettings(options)
       if (settings.select === 'all') {
         throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
       }
-      this.#callOne(name, input, 0, settings, { done: resolve, failed: reject, trace })
+      this.#callOneWorker(name, input, 0, settings, { done: resolve, failed: reject, trace })
     })
   }
 
   async push(name: string, input: unknown, options: CallOptions | undefined): Promise<void> {
-    const settings = callSettings(options)
+    const settings = parseCallSettings(options)
     const pushOne = (oneSettings: CallSettings, oneInput: unknown): Promise<void> =>
       new Promise((resolve, reject) => {
-        this.#callOne(name, oneInput, CallFlag.push, oneSettings, { done: () => resolve(), failed: reject })
+        this.#callOneWorker(name, oneInput, CallFlag.push, oneSettings, { done: () => resolve(), failed: reject })
       })
     if (settings.select !== 'all') return pushOne(settings, input)
     const peers = this.#selectTargets(name, settings)
     if (peers.length === 0) throw noWorkerError(name, settings)
-    const encoded = this.#encode(input)
+    const encoded = this.#encodeSharedInput(input)
     await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
   }
 
@@ -81,7 +81,7 @@ export class Caller {
    *   {@link ResultSink.endsWhenDeclaredDead}
    */
   stream<T>(name: string, input: unknown, options: CallOptions | undefined, endedBy?: 'silence'): ValueStream<T> {
-    const settings = callSettings(options)
+    const settings = parseCallSettings(options)
     if (settings.select === 'all') {
       throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
     }
@@ -91,20 +91,20 @@ export class Caller {
     const call = this.#tryStartCall(name, input, CallFlag.stream, settings, Infinity, chunks)
     const { client } = this.#router
     chunks.attach({
-      consumed: (cost) => call !== undefined && client.consumed(call, cost),
+      consumed: (cost) => call !== undefined && client.returnStreamCredit(call, cost),
       cancel: () => call !== undefined && client.abandon(call, "the stream's reader was closed"),
     })
     return chunks
   }
 
   gather<T>(name: string, input: unknown, options: GatherOptions): Gathered<T> {
-    const settings = gatherSettings(options)
+    const settings = parseGatherOptions(options)
     const gathering = new GatherCollector<T>(settings.need)
     try {
       const peers = this.#selectTargets(name, settings)
       if (peers.length === 0 && !settings.allowEmpty) throw noWorkerError(name, settings)
       const each = { ...settings, select: undefined, tags: undefined }
-      const encoded = this.#encode(input)
+      const encoded = this.#encodeSharedInput(input)
       gathering.start(peers, (target, sink) => {
         const call = this.#tryStartCall(name, encoded, 0, { ...each, target }, defaultCallTimeoutMs, sink)
         return { cancel: (why) => call !== undefined && this.#router.client.abandon(call, why) }
@@ -118,7 +118,7 @@ export class Caller {
   /**
    * Calls one worker. With the `wait` option, the call first waits until fewer than `maxPending` calls are in flight.
    */
-  #callOne(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
+  #callOneWorker(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
     if (!settings.wait) return void this.#tryStartCall(name, input, flags, settings, defaultCallTimeoutMs, sink)
     const { timeoutMs = defaultCallTimeoutMs, signal } = settings
     const start = (remainingMs: number): void =>
@@ -159,7 +159,7 @@ export class Caller {
   #selectTargets(name: string, { select, target, tags }: CallSettings): string[] {
     encodeName('name', name, 'ERR_KEY')
     this.#checkRunning()
-    const workers = this.#router.client.chooser.candidates(name, { ...defaultRouting, target, tags }).map(workerInfo)
+    const workers = this.#router.client.chooser.candidates(name, { ...defaultRouting, target, tags }).map(toWorkerInfo)
     if (typeof select !== 'function') return workers.map(({ peer }) => peer)
     const selected = select(workers) ?? []
     const all = (Array.isArray(selected) ? selected : [selected]) as readonly (WorkerInfo | string)[]
@@ -167,7 +167,7 @@ export class Caller {
   }
 
   /** Encodes an input once, so that it can be reused in calls to several peers. */
-  #encode(input: unknown): EncodedInput {
+  #encodeSharedInput(input: unknown): EncodedInput {
     const form = getPayloadForm(input)
     return new EncodedInput(form, toOwnedBytes(encodePayload(input, form, this.#maxPayloadBytes)))
   }
@@ -192,7 +192,7 @@ export class Caller {
     const dueAt = startedAt + timeoutMs
     const parent = getParentHandler(handler, flags, settings)
     const form = input instanceof EncodedInput ? input.form : getPayloadForm(input)
-    const trace = sink.trace ?? CallTrace.of(port.name, name, callKind(flags))
+    const trace = sink.trace ?? CallTrace.of(port.name, name, getCallKind(flags))
     const spec: CallSpec = {
       owner: this.limit,
       service: name,

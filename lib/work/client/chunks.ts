@@ -51,7 +51,7 @@ export class ChunkStream<T> implements ValueStream<T>, ResultSink {
 
   chunk(value: unknown, cost: number): void {
     this.#queue.push(value as T)
-    if (this.#queue.unread.length > 0) this.#costs.push(cost)
+    if (this.#queue.unreadItems.length > 0) this.#costs.push(cost)
     else this.#source?.consumed(cost)
   }
 

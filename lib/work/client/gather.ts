@@ -16,7 +16,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
   readonly #results = new Map<string, T>()
   readonly #errors = new Map<string, Error>()
   readonly #missing: Missing[] = []
-  readonly #need: number
+  readonly #requiredResults: number
   /** The calls in flight, by peer. */
   readonly #calls = new Map<string, CancellableCall>()
   readonly #queue = new IteratorQueue<GatherOutcome<T>>()
@@ -26,7 +26,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
 
   /** @param need the number of results to collect before canceling the remaining calls */
   constructor(need: number) {
-    this.#need = need
+    this.#requiredResults = need
   }
 
   async result(): Promise<GatherResult<T>> {
@@ -68,7 +68,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
           this.#results.set(peer, value as T)
           this.#queue.push({ peer, value: value as T })
           markDone(peer)
-          if (this.#results.size >= this.#need) this.#cancel(`${this.#need} results are enough`)
+          if (this.#results.size >= this.#requiredResults) this.#cancel(`${this.#requiredResults} results are enough`)
         },
         failed: (error) => {
           // The worker did respond: either its handler threw or its schema rejected the input.

@@ -1,6 +1,6 @@
 import type { TelepathineError } from '../../common/errors.js'
 import type { RoutedCall, Routing } from '../routing/chooser.js'
-import type { Timed } from '../../common/time/deadlines.js'
+import type { DeadlineItem } from '../../common/time/deadlines.js'
 import { MessageKind } from '../wire/frame.js'
 import type { HandlerContext } from '../server/handler.js'
 import type { FragmentReceiver } from '../wire/fragments.js'
@@ -69,20 +69,20 @@ export interface CallSpec {
 }
 
 /** A call made by this peer, from its first attempt until it is settled. */
-export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
+export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   readonly spec: CallSpec
   readonly dueAt: number
-  previousTimed: Timed | undefined
-  nextTimed: Timed | undefined
+  previousTimed: DeadlineItem | undefined
+  nextTimed: DeadlineItem | undefined
   readonly idempotent: boolean
   isSettled = false
   /** The number of stream chunks received. */
-  chunks = 0
+  chunksReceived = 0
   /**
    * Whether the next output is the expected one (`next`), duplicates a chunk (`repeated`) or follows a gap (`behind`).
    * It stays `behind` until the gap is filled.
    */
-  order: 'next' | 'repeated' | 'behind' = 'next'
+  outputOrder: 'next' | 'repeated' | 'behind' = 'next'
   busyRetries = 0
   reroutes = 0
   lostAttempts = 0
@@ -97,9 +97,9 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   message: Buffer
   /** A large input that is sent in fragments, or undefined if the call message contains the input. */
   readonly input: Uint8Array | undefined
-  tried: Set<string> | undefined
+  triedPeers: Set<string> | undefined
   /** Reassembles a large output. `outputKind` is undefined if the output is a duplicate, which is discarded. */
-  output: FragmentReceiver | undefined
+  outputReceiver: FragmentReceiver | undefined
   outputKind: number | undefined = MessageKind.result
   outputForm = 0
   selectorError: TelepathineError | undefined
@@ -111,7 +111,7 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   sequence = 0
   isHeld = false
   /** Creates the error for the last attempt, while the call is held back for a retry. */
-  lastError: (() => TelepathineError) | undefined
+  createLastError: (() => TelepathineError) | undefined
   /** Called when the signal aborts or the handler that made the call ends. */
   abort: (reason?: unknown) => void = ignore
   /** Cancels the delay before the next attempt, or the wait for probe responses. */
@@ -132,7 +132,7 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   }
 
   get hasOutput(): boolean {
-    return this.chunks > 0
+    return this.chunksReceived > 0
   }
 
   /** Takes over the current attempt of `from`. This call must have no attempt of its own. */
@@ -141,11 +141,11 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
     this.endpoint = from.endpoint
     this.serial = from.serial
     this.mayHaveBeenSent = from.mayHaveBeenSent
-    this.order = from.order
-    this.output = from.output
+    this.outputOrder = from.outputOrder
+    this.outputReceiver = from.outputReceiver
     this.outputKind = from.outputKind
     this.outputForm = from.outputForm
-    from.session = from.output = undefined
+    from.session = from.outputReceiver = undefined
     this.session?.outgoing.delete(from)
     this.session?.outgoing.add(this)
   }

@@ -30,7 +30,7 @@ export interface AttemptHistory {
  * - `later`: Retry after {@link backoffMs}.
  * - `settle`: Fail the call.
  */
-export type NextStep = 'elsewhere' | 'later' | 'settle'
+export type RetryDecision = 'elsewhere' | 'later' | 'settle'
 
 const maxBusyRetries = 2
 const maxReroutes = 16
@@ -42,7 +42,7 @@ const backoffBaseMs = 50
  * Decides what to do after a failed attempt. A call that never started is retried on another worker. A call that may
  * have been executed is retried only if it is idempotent and the caller hasn't received any output.
  */
-export function decideNextStep(failure: AttemptFailure, history: AttemptHistory, budget: RetryBudget): NextStep {
+export function decideRetry(failure: AttemptFailure, history: AttemptHistory, budget: RetryBudget): RetryDecision {
   if (failure.kind === 'lost') {
     return ++history.lostAttempts < maxLostAttempts && history.idempotent && !history.hasOutput ? 'later' : 'settle'
   }

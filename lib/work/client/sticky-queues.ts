@@ -74,16 +74,16 @@ export class StickyQueue implements OrderedCallQueue {
    * The call whose input is still being sent in fragments. Later calls wait for it, because the worker would admit a
    * small call first.
    */
-  #uploading: OutgoingCall | undefined
+  #uploadingCall: OutgoingCall | undefined
   /** Cancels the wait for the next round. Undefined if no round is scheduled. */
   #cancelWait: (() => void) | undefined
   /**
    * `#sent` counts the calls sent since the last round started, and `#requeued` counts how many of them were requeued.
    */
-  #sent = 0
-  #requeued = 0
+  #sentInRound = 0
+  #requeuedInRound = 0
   /** Maximum number of calls per round. */
-  #window = Infinity
+  #windowSize = Infinity
   /** The number of consecutive rounds in which every call was requeued. */
   #failedRounds = 0
   #delayMs = 0
@@ -102,7 +102,8 @@ export class StickyQueue implements OrderedCallQueue {
     if (this.#isHolding) return
     const endpoint = chooser.choose(call)
     if (endpoint === undefined) return this.#deps.giveUp(call)
-    const mayOvertake = this.#lastSent?.session !== undefined && endpoint.pressure >= 1 && chooser.hasChoice(call)
+    const mayOvertake =
+      this.#lastSent?.session !== undefined && endpoint.pressure >= 1 && chooser.hasMultipleCandidates(call)
     if (mayOvertake) this.#awaitRejections()
     else this.#send(call, endpoint)
   }
@@ -113,16 +114,16 @@ export class StickyQueue implements OrderedCallQueue {
 
   requeue(call: OutgoingCall, failure: AttemptFailure): void {
     call.isHeld = true
-    this.#requeued++
+    this.#requeuedInRound++
     if (failure.kind === 'lost') this.#executedSequence = Math.max(this.#executedSequence, call.sequence)
     this.#delayMs = Math.max(this.#delayMs, this.#getRetryDelay(call, failure))
-    if (call === this.#uploading) this.#uploading = undefined
+    if (call === this.#uploadingCall) this.#uploadingCall = undefined
     this.#scheduleNextRound()
   }
 
   uploaded(call: OutgoingCall): void {
-    if (call !== this.#uploading) return
-    this.#uploading = undefined
+    if (call !== this.#uploadingCall) return
+    this.#uploadingCall = undefined
     this.#scheduleNextRound()
   }
 
@@ -135,14 +136,14 @@ export class StickyQueue implements OrderedCallQueue {
   }
 
   get #isHolding(): boolean {
-    return this.#cancelWait !== undefined || this.#uploading !== undefined
+    return this.#cancelWait !== undefined || this.#uploadingCall !== undefined
   }
 
   #send(call: OutgoingCall, endpoint: Endpoint): void {
     call.isHeld = false
-    this.#sent++
+    this.#sentInRound++
     this.#lastSent = call
-    if (call.input !== undefined) this.#uploading = call
+    if (call.input !== undefined) this.#uploadingCall = call
     this.#deps.send(call, endpoint)
   }
 
@@ -193,7 +194,7 @@ export class StickyQueue implements OrderedCallQueue {
     // `#cancelWait` is still set, so any calls made during this loop are appended and handled at the end of it.
     for (const call of this.#calls) {
       if (!call.isHeld) continue
-      if (this.#sent >= this.#window || this.#uploading !== undefined) break
+      if (this.#sentInRound >= this.#windowSize || this.#uploadingCall !== undefined) break
       const endpoint = this.#deps.chooser.choose(call)
       // By marking a call idempotent, the caller has allowed a retry after a lost attempt.
       const isOvertaken =
@@ -202,22 +203,22 @@ export class StickyQueue implements OrderedCallQueue {
         this.#deps.giveUp(call)
         continue
       }
-      if (this.#sent === 0 && this.#calls.size > 1) this.#deps.sessions.find(endpoint.peer)?.flush()
+      if (this.#sentInRound === 0 && this.#calls.size > 1) this.#deps.sessions.find(endpoint.peer)?.flush()
       frameBytes += call.message.length
       if (frameBytes > maxFrameBytes && endpoint.pressure >= 1) break
       this.#send(call, endpoint)
     }
     this.#cancelWait = undefined
-    if (this.#sent > 0 && this.#calls.size > 0) this.#scheduleNextRound()
+    if (this.#sentInRound > 0 && this.#calls.size > 0) this.#scheduleNextRound()
   }
 
   /** Sets the window to the number of calls admitted in the last round, or doubles it if all were admitted. */
   #adaptWindow(): void {
-    const admitted = this.#sent - this.#requeued
-    this.#window = this.#requeued > 0 ? Math.max(1, admitted) : this.#window * 2
-    this.#failedRounds = this.#requeued > 0 && admitted <= 0 ? this.#failedRounds + 1 : 0
-    this.#sent = 0
-    this.#requeued = 0
+    const admitted = this.#sentInRound - this.#requeuedInRound
+    this.#windowSize = this.#requeuedInRound > 0 ? Math.max(1, admitted) : this.#windowSize * 2
+    this.#failedRounds = this.#requeuedInRound > 0 && admitted <= 0 ? this.#failedRounds + 1 : 0
+    this.#sentInRound = 0
+    this.#requeuedInRound = 0
     this.#delayMs = 0
   }
 }

@@ -64,7 +64,7 @@ export class Cancellations {
     if (engine.control === undefined) {
       // Abort the handler first, so that its own outcome isn't stored in the meantime.
       consumers.cancel(delivery)
-      await settlement.cancelled(delivery, decodeJob(delivery.bytes))
+      await settlement.settleCancelled(delivery, decodeJob(delivery.bytes))
       return true
     }
     // Check this peer's queue, because the requester may use a different queue, where the same key has the same token.

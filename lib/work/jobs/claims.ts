@@ -6,7 +6,7 @@ import type { RunningJobLookup } from './running-job-lookup.js'
 /** How long peers have to respond to a query, and the maximum delay before they are queried again. */
 const queryTimeoutMs = 2_000
 /** Delay before checking again whether this peer still holds the job, or has discovered other peers. */
-const recheckMs = 50
+const recheckDelayMs = 50
 /** If a peer with seeds hasn't discovered any other peer after this long, it assumes that it is alone. */
 const discoveryTimeoutMs = 5_000
 
@@ -22,9 +22,9 @@ export class JobClaims {
   readonly #store: JobStorage
   readonly #lookups: ReadonlySet<RunningJobLookup>
   /** The tokens of jobs that are running here or waiting for a slot. The services' concurrency limits its size. */
-  readonly #held = new Set<string>()
+  readonly #heldTokens = new Set<string>()
   /** Claimed deliveries that may be duplicates, by token. The services' concurrency limits its size. */
-  readonly #claimed = new Map<string, Delivery>()
+  readonly #claimedDeliveries = new Map<string, Delivery>()
   readonly #startedAt: number
 
   /** @param lookups one lookup for each running dispatcher that the queue was passed to */
@@ -36,21 +36,21 @@ export class JobClaims {
   }
 
   has(token: string): boolean {
-    return this.#held.has(token) || this.#claimed.has(token)
+    return this.#heldTokens.has(token) || this.#claimedDeliveries.has(token)
   }
 
   hold(token: string): void {
-    this.#held.add(token)
+    this.#heldTokens.add(token)
   }
 
   release(token: string): void {
-    this.#held.delete(token)
+    this.#heldTokens.delete(token)
   }
 
   /** Releases all jobs, so that other peers can start them. */
   clear(): void {
-    this.#held.clear()
-    this.#claimed.clear()
+    this.#heldTokens.clear()
+    this.#claimedDeliveries.clear()
   }
 
   /**
@@ -64,9 +64,9 @@ export class JobClaims {
     const { engine } = this.#store
     const { token } = delivery
     for (;;) {
-      let waitMs = recheckMs
+      let waitMs = recheckDelayMs
       if (!this.has(token)) {
-        this.#claimed.set(token, delivery)
+        this.#claimedDeliveries.set(token, delivery)
         const isHeld = await this.#isHeldElsewhere(token)
         if (isHeld === false) {
           // Read the outcome after the peers have responded, because a peer stores it before releasing the job.
@@ -93,7 +93,7 @@ export class JobClaims {
   }
 
   unclaim(delivery: Delivery): void {
-    if (this.#claimed.get(delivery.token) === delivery) this.#claimed.delete(delivery.token)
+    if (this.#claimedDeliveries.get(delivery.token) === delivery) this.#claimedDeliveries.delete(delivery.token)
   }
 
   /**

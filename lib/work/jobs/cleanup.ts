@@ -1,13 +1,13 @@
 /** Discards the dead letters for a job name in bulk. */
 import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
 import { failAfterWrite } from '../../queue/failures.js'
-import { discardSettings, encodeName } from '../options.js'
+import { parseDiscardOptions, encodeName } from '../options.js'
 import type { Discarded, DiscardOptions } from '../types.js'
 import type { Cancellations } from './cancellations.js'
 import { decodeJob } from './job.js'
 import type { Clock } from '../../common/time/clock.js'
 import { sleep } from '../../common/async/wait.js'
-import { refTimers } from '../../common/async/timers.js'
+import { createRefTimers } from '../../common/async/timers.js'
 
 /** The number of dead letters to read and discard at a time. */
 const batchSize = 500
@@ -29,7 +29,7 @@ export class DeadLetterCleanup {
 
   async discardAll(name: string, options: DiscardOptions): Promise<Discarded> {
     encodeName('name', name, 'ERR_KEY')
-    const { before, isDryRun } = discardSettings(options, this.#clock.wall())
+    const { before, isDryRun } = parseDiscardOptions(options, this.#clock.wall())
     // A job from a newer release has no readable timestamp, so it never matches a `before` filter.
     const isMatch = ({ bytes }: StoredDeadLetter): boolean =>
       before === undefined || (decodeJob(bytes)?.enqueuedAt ?? Infinity) < before
@@ -62,7 +62,7 @@ export class DeadLetterCleanup {
       if (next === undefined) return
       from = next
       // A directory queue responds immediately, so reading many pages in a row would block the event loop.
-      if (this.#clock.simulated === undefined) await sleep(refTimers(this.#clock), 0)
+      if (this.#clock.simulated === undefined) await sleep(createRefTimers(this.#clock), 0)
     }
   }
 

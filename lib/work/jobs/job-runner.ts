@@ -11,7 +11,7 @@ import { logStack } from '../stack-log.js'
 import { ServeTrace } from '../tracing.js'
 import type { JobSettlement } from './settlement.js'
 import { toRejection, runHandler } from '../server/handler.js'
-import { emitSource, type Source, toSource } from '../server/sources.js'
+import { emitSource, type ValueSource, toValueSource } from '../server/sources.js'
 import { sleep } from '../../common/async/wait.js'
 import { isInvalidInput } from '../server/validation.js'
 import { isThenable } from '../../common/arguments.js'
@@ -45,27 +45,27 @@ export class JobRunner {
     const isQuarantined = delivery.isQuarantined === true
     if ((isQuarantined || parking !== undefined) && !(await this.#unpark(call, parking))) return async () => undefined
     // The job may have expired while it waited for a slot.
-    if (isExpired(job, this.#deps.port.clock)) return () => settlement.expired(delivery, job)
+    if (isExpired(job, this.#deps.port.clock)) return () => settlement.settleExpired(delivery, job)
     if (isQuarantined) this.#startQuarantined(delivery)
     let value: unknown
     try {
       const blob = job.input.blob === undefined ? undefined : await store.withRetry(() => store.blob(job.input))
-      if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
+      if (call.interruption !== undefined) return () => settlement.settleCancelled(delivery, job)
       const input = readInput(job.input, blob)
-      if (input === undefined) return () => settlement.unreadable(delivery)
+      if (input === undefined) return () => settlement.requeueUnreadable(delivery)
       value = await (job.settings.timeoutMs === undefined
-        ? this.#handle(service, input.value, call)
-        : this.#handleWithTimeout(job.settings.timeoutMs, service, input.value, call))
-      if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
+        ? this.#invokeHandler(service, input.value, call)
+        : this.#invokeWithTimeout(job.settings.timeoutMs, service, input.value, call))
+      if (call.interruption !== undefined) return () => settlement.settleCancelled(delivery, job)
     } catch (thrown) {
       call.finish()
-      if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
+      if (call.interruption !== undefined) return () => settlement.settleCancelled(delivery, job)
       return () => settlement.handleError(service.name, delivery, job, thrown)
     }
     call.phase = 'succeeded'
-    const stored = store.put(value === undefined ? call.lastChunk : value, 'result')
+    const stored = store.storeValue(value === undefined ? call.lastChunk : value, 'result')
     const result = stored instanceof Promise ? await stored : stored
-    return () => settlement.succeeded(delivery, job, result)
+    return () => settlement.settleSucceeded(delivery, job, result)
   }
 
   #startQuarantined(delivery: Delivery): void {
@@ -85,7 +85,7 @@ export class JobRunner {
   }
 
   /** Runs the handler, and ends the attempt if it exceeds `timeoutMs`. */
-  #handleWithTimeout(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+  #invokeWithTimeout(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
     const { clock } = this.#deps.port
     call.dueAt = clock.now() + timeoutMs
     call.deadline = clock.wall() + timeoutMs
@@ -95,27 +95,27 @@ export class JobRunner {
         call.end(why)
         reject(why)
       })
-      void this.#handle(service, input, call).then(resolve, reject).finally(cancelTimer)
+      void this.#invokeHandler(service, input, call).then(resolve, reject).finally(cancelTimer)
     })
   }
 
   /** Runs the handler, and records its trace and metrics. */
-  async #handle({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+  async #invokeHandler({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<unknown> {
     const { port, runner } = this.#deps
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
-    trace?.identified(call.delivery.token)
+    trace?.setJobToken(call.delivery.token)
     const handle = (): unknown => runHandler(call, () => handler(input as never, call))
     const startedAt = port.clock.now()
     const ended = (code: ErrorCode | undefined, thrown: unknown): void => {
       const tookMs = port.clock.now() - startedAt
-      stats.finished(tookMs, code !== undefined)
+      stats.recordFinished(tookMs, code !== undefined)
       runner.outcomes?.add(name, code, tookMs)
-      trace?.ended(thrown)
+      trace?.recordEnd(thrown)
     }
     try {
       let value = trace === undefined ? handle() : trace.run(handle)
       if (isThenable(value)) value = await value
-      const source = toSource(value)
+      const source = toValueSource(value)
       if (source !== undefined) {
         const emit = (): Promise<unknown> => runHandler(call, () => this.#emitAll(call, source))
         value = await (trace === undefined ? emit() : trace.resume(emit))
@@ -135,7 +135,7 @@ export class JobRunner {
    * Emits the values from a source until the source or the attempt ends. It yields to the event loop periodically,
    * because an infinite source would otherwise prevent its own timeout from firing.
    */
-  #emitAll(call: JobCall, source: Source): Promise<unknown> {
+  #emitAll(call: JobCall, source: ValueSource): Promise<unknown> {
     const { port, runner } = this.#deps
     let values = 0
     const emit = async (value: unknown): Promise<void> => {

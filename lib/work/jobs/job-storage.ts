@@ -30,7 +30,7 @@ export class JobStorage {
   /** Callbacks that end the pending delays early. */
   readonly #wakeCallbacks = new Set<() => void>()
   /** Timers that {@link interruptDelays} fires early. */
-  readonly #timers: Timers = {
+  readonly #interruptibleTimers: Timers = {
     after: (ms, run) => {
       const cancelTimer = this.#port.clock.after(ms, run)
       this.#wakeCallbacks.add(run)
@@ -48,7 +48,7 @@ export class JobStorage {
     this.#port = port
     this.#maxPayloadBytes = maxPayloadBytes
     this.#retryPolicy = {
-      timers: this.#timers,
+      timers: this.#interruptibleTimers,
       delayMs: initialRetryDelayMs,
       maxDelayMs: maxRetryDelayMs,
       onError: (error) => {
@@ -75,7 +75,7 @@ export class JobStorage {
   }
 
   delay(ms: number): Promise<void> {
-    return sleep(this.#timers, ms)
+    return sleep(this.#interruptibleTimers, ms)
   }
 
   /** Ends all pending delays early, so that the waiting operations notice a change immediately. */
@@ -90,7 +90,7 @@ export class JobStorage {
    * @param role for a `result`, storing the blob is retried until it succeeds, and the blob expires with the outcome
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
    */
-  put(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
+  storeValue(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
     const form = getPayloadForm(value)
     const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
     return bytes.length > maxInlineBytes
@@ -106,7 +106,7 @@ export class JobStorage {
   }
 
   /** Encodes an input like {@link JobStorage.put}, but leaves it to the caller to store the blob. */
-  prepare(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
+  prepareInput(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
     const form = getPayloadForm(value)
     const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
     if (bytes.length <= maxInlineBytes) return { input: { form, bytes, blob: undefined } }
@@ -132,7 +132,7 @@ export class JobStorage {
     return bytes
   }
 
-  async value(stored: StoredValue): Promise<unknown> {
+  async readValue(stored: StoredValue): Promise<unknown> {
     return decodeStoredValue(stored, await this.blob(stored))
   }
 

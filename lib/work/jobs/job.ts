@@ -11,7 +11,7 @@ import { CallError, RemoteError } from '../errors.js'
 import { decodePayload, PayloadForm } from '../wire/payload.js'
 import { encodeErrorRecord, type ErrorRecord, readErrorRecord } from '../wire/error-record.js'
 
-const version = 1
+const formatVersion = 1
 /**
  * The format version for jobs with predecessors. Workers on release 1.0.0 must not be able to read them, because they
  * would start them too early.
@@ -26,7 +26,7 @@ const maxRecordBytes = 1 << 20
  */
 export const maxInlineBytes = 256 << 10
 
-const forms: ReadonlySet<unknown> = new Set(Object.values(PayloadForm))
+const payloadForms: ReadonlySet<unknown> = new Set(Object.values(PayloadForm))
 
 /** A job's input or result, in its stored form. */
 export interface StoredValue {
@@ -98,7 +98,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
     input: { form, bytes, blob },
     after,
   } = job
-  const jobVersion = after === undefined ? version : versionWithPredecessors
+  const jobVersion = after === undefined ? formatVersion : versionWithPredecessors
   const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob]
   if (after !== undefined) fields.push(timeoutMs, ...after)
   else if (timeoutMs !== undefined) fields.push(timeoutMs)
@@ -126,11 +126,11 @@ export function encodeOutcome(outcome: JobOutcome): Uint8Array {
   const { isDone, peer, attempt } = outcome
   if (isDone) {
     const { form, bytes, blob } = outcome.result
-    return toOwnedBytes(encodeFields([version, true, peer, attempt, form, bytes, blob], maxRecordBytes))
+    return toOwnedBytes(encodeFields([formatVersion, true, peer, attempt, form, bytes, blob], maxRecordBytes))
   }
   const { code, message, record } = outcome
   const encode = (some: ErrorRecord | undefined): Uint8Array =>
-    toOwnedBytes(encodeValue([version, false, peer, attempt, code, message, some], maxInlineBytes))
+    toOwnedBytes(encodeValue([formatVersion, false, peer, attempt, code, message, some], maxInlineBytes))
   return record === undefined ? encode(undefined) : encodeErrorRecord(record, encode)
 }
 
@@ -143,7 +143,7 @@ export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
     return result && { isDone, peer, attempt, result }
   }
   const [code, message, record] = rest
-  if (isDone !== false || !isCode(code) || typeof message !== 'string') return undefined
+  if (isDone !== false || !isErrorCode(code) || typeof message !== 'string') return undefined
   return { isDone, peer, attempt, code, message, record: record === undefined ? undefined : readErrorRecord(record) }
 }
 
@@ -167,10 +167,10 @@ export function jobError({ code, message, peer, record, attempt }: JobFailure): 
 }
 
 /** @param latest the newest format version that the caller understands */
-function decodeRecordFields(stored: Uint8Array, latest = version): readonly unknown[] {
+function decodeRecordFields(stored: Uint8Array, latest = formatVersion): readonly unknown[] {
   try {
     const fields = decodeViews(stored)
-    if (Array.isArray(fields) && (fields[0] === version || fields[0] === latest)) return fields
+    if (Array.isArray(fields) && (fields[0] === formatVersion || fields[0] === latest)) return fields
   } catch {
     // The bytes are malformed.
   }
@@ -178,7 +178,7 @@ function decodeRecordFields(stored: Uint8Array, latest = version): readonly unkn
 }
 
 function readStoredValue(form: unknown, bytes: unknown, blob: unknown): StoredValue | undefined {
-  if (!forms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalString(blob)) return undefined
+  if (!payloadForms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalString(blob)) return undefined
   return { form: form as PayloadForm, bytes, blob }
 }
 
@@ -190,6 +190,6 @@ function isCount(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0
 }
 
-function isCode(value: unknown): value is ErrorCode {
+function isErrorCode(value: unknown): value is ErrorCode {
   return (errorCodes as readonly unknown[]).includes(value)
 }

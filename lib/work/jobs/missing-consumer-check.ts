@@ -7,7 +7,7 @@ import type { ServiceRegistry } from '../routing/service-registry.js'
 import { confirmDelayMs } from './unreachable-worker-check.js'
 
 /** Whether the jobs with a given name are being consumed, as far as the queue can tell. */
-type Verdict = 'consumed' | 'waiting' | 'unknown'
+type ConsumptionStatus = 'consumed' | 'waiting' | 'unknown'
 
 /**
  * Warns once per name if this peer enqueues a job that it serves without `durable: true`, and nothing consumes the job.
@@ -18,9 +18,9 @@ export class MissingConsumerCheck {
   readonly #registry: ServiceRegistry
   readonly #engine: Engine
   /** The scheduled check for each job name, which follows the job that is due first. */
-  readonly #pending = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
+  readonly #pendingChecks = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
   /** Job names that have already caused a warning, or that have a worker outside the cluster. */
-  readonly #decided = new Set<string>()
+  readonly #decidedNames = new Set<string>()
 
   constructor(port: PeerPort, registry: ServiceRegistry, engine: Engine) {
     this.#port = port
@@ -28,25 +28,25 @@ export class MissingConsumerCheck {
     this.#engine = engine
   }
 
-  enqueued(name: string, token: string, delayMs = 0): void {
-    if (this.#decided.has(name) || !this.#isServedOnlyForCalls(name)) return
+  handleEnqueue(name: string, token: string, delayMs = 0): void {
+    if (this.#decidedNames.has(name) || !this.#isServedOnlyForCalls(name)) return
     const { clock } = this.#port
     const dueAt = clock.now() + delayMs
-    const earlier = this.#pending.get(name)
+    const earlier = this.#pendingChecks.get(name)
     if (earlier !== undefined && earlier.dueAt <= dueAt) return
     earlier?.cancel()
     const cancel = setLongTimeout(clock, delayMs + confirmDelayMs, () => {
-      this.#pending.delete(name)
+      this.#pendingChecks.delete(name)
       if (this.#port.hasJoined) this.#confirm(name, token)
-      else this.enqueued(name, token)
+      else this.handleEnqueue(name, token)
     })
-    this.#pending.set(name, { token, dueAt, cancel })
+    this.#pendingChecks.set(name, { token, dueAt, cancel })
   }
 
   /** Cancels the pending checks. Running them early would delay shutdown and leave workers no time to claim the job. */
   cancel(): void {
-    for (const { cancel } of this.#pending.values()) cancel()
-    this.#pending.clear()
+    for (const { cancel } of this.#pendingChecks.values()) cancel()
+    this.#pendingChecks.clear()
   }
 
   #isServedOnlyForCalls(name: string): boolean {
@@ -55,9 +55,9 @@ export class MissingConsumerCheck {
 
   #confirm(name: string, token: string): void {
     if (this.#registry.isDurable(name)) return
-    const decide = (verdict: Verdict): void => {
-      if (verdict === 'unknown' || this.#decided.has(name)) return
-      this.#decided.add(name)
+    const decide = (verdict: ConsumptionStatus): void => {
+      if (verdict === 'unknown' || this.#decidedNames.has(name)) return
+      this.#decidedNames.add(name)
       if (verdict === 'waiting') this.#warn(name)
     }
     // Ignore errors, because queue failures are reported elsewhere.
@@ -66,9 +66,9 @@ export class MissingConsumerCheck {
       .catch(() => undefined)
   }
 
-  async #checkQueue(name: string, token: string): Promise<Verdict> {
+  async #checkQueue(name: string, token: string): Promise<ConsumptionStatus> {
     const [job, hasWorker, rules] = await Promise.all([
-      this.#find(token),
+      this.#findJob(token),
       this.#hasWorker(name),
       this.#engine.control?.rules(),
     ])
@@ -79,7 +79,7 @@ export class MissingConsumerCheck {
     return isWaiting && rules?.paused.has(name) !== true ? 'waiting' : 'unknown'
   }
 
-  async #find(token: string): Promise<Partial<FoundJob> | undefined> {
+  async #findJob(token: string): Promise<Partial<FoundJob> | undefined> {
     if (this.#engine.lists !== undefined) return this.#engine.find(token)
     // If the engine can't list jobs, a lookup can be expensive and reveals no more than the outcome does.
     const outcome = await this.#engine.outcome(token)

@@ -5,7 +5,7 @@ import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import type { JobStorage } from './job-storage.js'
 import type { OutcomeOptions, Settled } from '../types.js'
 import { TelepathineError } from '../../common/errors.js'
-import { checkToken, outcomeSettings } from '../options.js'
+import { checkToken, parseOutcomeOptions } from '../options.js'
 import { withFailureInfo } from '../../queue/failures.js'
 import { deferred } from '../../common/async/wait.js'
 
@@ -26,7 +26,7 @@ export class JobOutcomes {
   /** Waits for a job's outcome. Pass the same `owner` to {@link JobOutcomes.stop} to end the wait early. */
   async wait(givenToken: string, options: OutcomeOptions, owner: object): Promise<unknown> {
     const token = checkToken(givenToken)
-    const { timeoutMs, signal } = outcomeSettings(options)
+    const { timeoutMs, signal } = parseOutcomeOptions(options)
     const { engine } = this.#store
     const { promise, resolve, reject } = deferred<Uint8Array>()
     let isOver = false

@@ -5,7 +5,7 @@ import type { QueueInfo, QueueOverview } from '../types.js'
 import { decodeJob } from './job.js'
 
 /** Returns the live peers that consume jobs, by job name. */
-export function durableWorkers(registry: ServiceRegistry): Map<string, string[]> {
+export function getDurableWorkers(registry: ServiceRegistry): Map<string, string[]> {
   const workers = new Map<string, string[]>()
   for (const name of new Set(registry.summary().map(({ service }) => service))) {
     const durable = registry.endpoints(name).filter(({ isDurable }) => isDurable)

@@ -9,33 +9,33 @@ import type { PeerPort } from '../../peer/port.js'
 import type { QueueHealth } from '../queues/queue-health.js'
 import { TelepathineError } from '../../common/errors.js'
 import { describeValue } from '../../common/arguments.js'
-import { enqueueSettings, encodeName } from '../options.js'
+import { parseEnqueueSettings, encodeName } from '../options.js'
 import { requireCapability } from '../../queue/capabilities.js'
 import type { DatabaseClient, DedupedJob, NewJob } from '../../queue/engine.js'
 import { warnUnknownDependency } from '../../queue/dependencies.js'
 import { warnOnce } from '../../common/warnings.js'
 
-type Settings = ReturnType<typeof enqueueSettings>
+type Settings = ReturnType<typeof parseEnqueueSettings>
 
 /** Enqueues jobs: validates the options, stores the input, and adds the job record to the queue. */
 export class JobProducer {
   /** Outcomes of `enqueue`, for metrics. */
-  readonly enqueued = new OutcomeCounts()
+  readonly enqueueOutcomes = new OutcomeCounts()
   readonly #port: PeerPort
   readonly #store: JobStorage
   readonly #health: QueueHealth
-  readonly #durableCheck: MissingConsumerCheck
+  readonly #missingConsumerCheck: MissingConsumerCheck
   /**
    * For each `dedupe` ID with a blob upload in flight, a promise that resolves once the latest job with that ID has
    * been sent to the engine.
    */
-  readonly #uploads = new Map<string, Promise<unknown>>()
+  readonly #uploadsByDedupeId = new Map<string, Promise<unknown>>()
 
   constructor(port: PeerPort, store: JobStorage, health: QueueHealth, durableCheck: MissingConsumerCheck) {
     this.#port = port
     this.#store = store
     this.#health = health
-    this.#durableCheck = durableCheck
+    this.#missingConsumerCheck = durableCheck
   }
 
   async enqueue(name: string, input: unknown, options: EnqueueOptions): Promise<string> {
@@ -44,20 +44,20 @@ export class JobProducer {
       throw new TelepathineError('ERR_STOPPED', `${port.peer.name} is not running: call start() and wait for ready()`)
     }
     encodeName('name', name, 'ERR_KEY')
-    const settings = enqueueSettings(options, this.#store.engine.maxPriority, port.clock.wall())
+    const settings = parseEnqueueSettings(options, this.#store.engine.maxPriority, port.clock.wall())
     const trace = CallTrace.of(port.name, name, 'enqueue')
     const add = (): Promise<string> => this.#add(name, input, settings, trace?.bytes)
     try {
       const token = await (trace === undefined ? add() : trace.runAsync(add))
-      this.enqueued.add(name, undefined)
-      this.#durableCheck.enqueued(name, token, settings.delayMs)
+      this.enqueueOutcomes.add(name, undefined)
+      this.#missingConsumerCheck.handleEnqueue(name, token, settings.delayMs)
       return token
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
-      this.enqueued.add(name, code)
+      this.enqueueOutcomes.add(name, code)
       // An error in the user's transaction may be unrelated to the queue, so it doesn't count against the queue's
       // health.
-      if (code === 'ERR_QUEUE' && settings.client === undefined) this.#health.failed(error)
+      if (code === 'ERR_QUEUE' && settings.client === undefined) this.#health.reportFailure(error)
       throw error
     }
   }
@@ -68,9 +68,9 @@ export class JobProducer {
     if (client !== undefined) return this.#addInTransaction(client, service, value, settings, trace)
     if (dedupe !== undefined) return this.#addDeduped(dedupeId(service, dedupe), service, value, settings, trace)
     if (after !== undefined) requireCapability(this.#store.engine, 'control', 'after')
-    const stored = this.#store.put(value, 'input')
+    const stored = this.#store.storeValue(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
-    const job = this.#newJob(service, input, settings, trace)
+    const job = this.#createJob(service, input, settings, trace)
     // If this throws, keep the blob, because the job may have been stored anyway.
     const result = await this.#store.engine.add(job)
     if (result === 'dropped') this.#store.dropBlob(input)
@@ -91,14 +91,14 @@ export class JobProducer {
   ): Promise<string> {
     const deduping = requireCapability(this.#store.engine, 'deduping', 'dedupe')
     const add = (input: StoredValue): Promise<string> =>
-      deduping.add(toDedupedJob(this.#newJob(service, input, settings, trace), id, input, settings))
-    const [stored, earlier] = [this.#store.put(value, 'input'), this.#uploads.get(id)]
+      deduping.add(toDedupedJob(this.#createJob(service, input, settings, trace), id, input, settings))
+    const [stored, earlier] = [this.#store.storeValue(value, 'input'), this.#uploadsByDedupeId.get(id)]
     if (!(stored instanceof Promise) && earlier === undefined) return add(stored)
     const sent = Promise.allSettled([earlier, stored]).then(async () => ({ token: add(await stored) }))
     const upload: Promise<unknown> = Promise.allSettled([sent]).then(
-      () => this.#uploads.get(id) === upload && this.#uploads.delete(id),
+      () => this.#uploadsByDedupeId.get(id) === upload && this.#uploadsByDedupeId.delete(id),
     )
-    this.#uploads.set(id, upload)
+    this.#uploadsByDedupeId.set(id, upload)
     return sent.then(({ token }) => token)
   }
 
@@ -114,8 +114,8 @@ export class JobProducer {
     trace: Uint8Array | undefined,
   ): Promise<string> {
     const transactions = requireCapability(this.#store.engine, 'transactions', 'client')
-    const { input, blob } = this.#store.prepare(value)
-    const job = this.#newJob(service, input, settings, trace)
+    const { input, blob } = this.#store.prepareInput(value)
+    const job = this.#createJob(service, input, settings, trace)
     const { dedupe } = settings
     const added = dedupe === undefined ? job : toDedupedJob(job, dedupeId(service, dedupe), input, settings)
     const { isInTransaction, unknown, token = job.token } = await transactions.add(client, added, blob)
@@ -130,7 +130,7 @@ export class JobProducer {
     return token
   }
 
-  #newJob(service: string, input: StoredValue, settings: Settings, trace: Uint8Array | undefined): NewJob {
+  #createJob(service: string, input: StoredValue, settings: Settings, trace: Uint8Array | undefined): NewJob {
     const { name: from, clock } = this.#port
     const { key, delayMs, priority, expiresAt, after } = settings
     const enqueuedAt = clock.wall()

@@ -37,41 +37,45 @@ const unstartedRequeueDelayMs = 500
 export class JobSettlement {
   readonly #port: PeerPort
   readonly #store: JobStorage
-  readonly #stacks: boolean
-  readonly #unreadable = new UnreadableJobs()
+  readonly #includeStacks: boolean
+  readonly #unreadableJobs = new UnreadableJobs()
 
   /** @param stacks whether to include stack traces in stored errors */
   constructor(port: PeerPort, store: JobStorage, stacks: boolean) {
     this.#port = port
     this.#store = store
-    this.#stacks = stacks
+    this.#includeStacks = stacks
   }
 
-  succeeded(delivery: Delivery, job: JobRecord, result: StoredValue): Promise<void> {
+  settleSucceeded(delivery: Delivery, job: JobRecord, result: StoredValue): Promise<void> {
     return this.#finish(delivery, job, { isDone: true, peer: this.#port.name, attempt: delivery.attempt, result })
   }
 
-  expired(delivery: Delivery, job: JobRecord): Promise<void> {
+  settleExpired(delivery: Delivery, job: JobRecord): Promise<void> {
     this.#port.reporter.report({
       code: 'ERR_TIMEOUT',
       subject: delivery.service,
       cause: `the job ${delivery.token} of ${JSON.stringify(delivery.service)} expired before it started`,
       remedy: 'add workers, or set a later expiry',
-      reportLostMessages: 'jobs',
+      lossKind: 'jobs',
       isHandled: true,
     })
-    return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it started'))
+    return this.#finish(
+      delivery,
+      job,
+      this.#createFailure(delivery, 'ERR_TIMEOUT', 'the job expired before it started'),
+    )
   }
 
   /** @param job the job's record, or undefined if it can't be decoded */
-  cancelled(delivery: Delivery, job: JobRecord | undefined): Promise<void> {
+  settleCancelled(delivery: Delivery, job: JobRecord | undefined): Promise<void> {
     const input = job?.input ?? { form: 0, bytes: new Uint8Array(0), blob: undefined }
-    return this.#finish(delivery, { input }, this.#failure(delivery, 'ERR_ABORTED', cancelledMessage))
+    return this.#finish(delivery, { input }, this.#createFailure(delivery, 'ERR_ABORTED', cancelledMessage))
   }
 
-  workersLost(delivery: Delivery, job: JobRecord): Promise<void> {
+  settleWorkerLost(delivery: Delivery, job: JobRecord): Promise<void> {
     const message = `the worker was lost during the last attempt (attempt ${job.settings.attempts})`
-    return this.#moveToDeadLetters(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
+    return this.#moveToDeadLetters(delivery, this.#createFailure(delivery, 'ERR_PEER_LOST', message))
   }
 
   /**
@@ -88,18 +92,18 @@ export class JobSettlement {
     }
     if (rejection === RejectionReason.denied) {
       const record = toErrorRecord(thrown)
-      const failure = this.#failure(delivery, 'ERR_DENIED', `${service} denied the job: ${record.message}`)
+      const failure = this.#createFailure(delivery, 'ERR_DENIED', `${service} denied the job: ${record.message}`)
       return this.#moveToDeadLetters(delivery, { ...failure, record: record.cause }, error)
     }
     if (isInvalidInput(thrown)) {
       const record = toErrorRecord(thrown)
       return this.#moveToDeadLetters(
         delivery,
-        { ...this.#failure(delivery, 'ERR_VALUE', record.message), record },
+        { ...this.#createFailure(delivery, 'ERR_VALUE', record.message), record },
         error,
       )
     }
-    const failure = this.#handlerFailure(delivery, thrown)
+    const failure = this.#createHandlerFailure(delivery, thrown)
     if (!hasAttemptsLeft(delivery.attempt, 'counted', job.settings.attempts))
       return this.#moveToDeadLetters(delivery, failure, error)
     await this.#requeue(
@@ -112,13 +116,13 @@ export class JobSettlement {
   /**
    * Settles a job whose outcome can't be stored even though the engine is working, so that the job isn't held forever.
    */
-  async handleUnstorable({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
+  async handleUnstorableOutcome({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
     const hasSucceeded = phase === 'succeeded'
     const what = hasSucceeded
       ? 'the job is done, but its result cannot be stored'
       : 'the job failed, and its error cannot be stored'
     const error = new Error(`${what}: ${toErrorRecord(cause).message}`, { cause })
-    const failure = this.#handlerFailure(delivery, error)
+    const failure = this.#createHandlerFailure(delivery, error)
     try {
       // Mark a successful job as finished, because a dead letter could be retried and would then run twice.
       if (hasSucceeded) return await this.#finish(delivery, job, failure)
@@ -129,19 +133,19 @@ export class JobSettlement {
   }
 
   /** Requeues a job that was stored by a newer release, so that a worker that can read it will run it. */
-  unreadable(delivery: Delivery): Promise<void> {
-    const delayMs = this.#unreadable.add(delivery.token, delivery.service, this.#port.clock.now())
+  requeueUnreadable(delivery: Delivery): Promise<void> {
+    const delayMs = this.#unreadableJobs.add(delivery.token, delivery.service, this.#port.clock.now())
     return this.#requeue(delivery, delayMs, 'uncounted')
   }
 
   unreadableCounts(): ReadonlyMap<string, number> {
-    return this.#unreadable.counts(this.#port.clock.now())
+    return this.#unreadableJobs.counts(this.#port.clock.now())
   }
 
   /** @param token the token of the predecessor that failed */
-  predecessorFailed(delivery: Delivery, token: string): Promise<void> {
+  settlePredecessorFailed(delivery: Delivery, token: string): Promise<void> {
     const message = `the job ${token} failed, and this job depends on it`
-    return this.#moveToDeadLetters(delivery, this.#failure(delivery, 'ERR_ABORTED', message))
+    return this.#moveToDeadLetters(delivery, this.#createFailure(delivery, 'ERR_ABORTED', message))
   }
 
   /** Requeues a job that hasn't started. The delay gives other workers a chance to claim it. */
@@ -177,7 +181,7 @@ export class JobSettlement {
       cause: `the job ${token} of ${JSON.stringify(service)} is a dead letter`,
       detail: errorReason(jobError(failure)),
       remedy: 'fix the cause, and call retry() with its token',
-      reportLostMessages: 'dead_letters',
+      lossKind: 'dead_letters',
       isHandled: this.#emitEvent('dead', delivery, {
         input,
         attempt,
@@ -191,7 +195,7 @@ export class JobSettlement {
    * prevent the job from being settled.
    */
   async #readInput(job: JobRecord | undefined): Promise<unknown> {
-    return job && this.#store.value(job.input).catch((error: unknown) => log('%O', error))
+    return job && this.#store.readValue(job.input).catch((error: unknown) => log('%O', error))
   }
 
   /** Emits a job event on the peer, and returns whether it had a listener. */
@@ -208,12 +212,12 @@ export class JobSettlement {
     return this.#store.withRetry(() => this.#store.engine.requeue(delivery, delayMs, attempt))
   }
 
-  #handlerFailure(delivery: Delivery, thrown: unknown): JobFailure {
-    const record = toErrorRecord(thrown, this.#stacks)
-    return { ...this.#failure(delivery, 'ERR_HANDLER', record.message), record }
+  #createHandlerFailure(delivery: Delivery, thrown: unknown): JobFailure {
+    const record = toErrorRecord(thrown, this.#includeStacks)
+    return { ...this.#createFailure(delivery, 'ERR_HANDLER', record.message), record }
   }
 
-  #failure(
+  #createFailure(
     { attempt }: Delivery,
     code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST' | 'ERR_DENIED' | 'ERR_HANDLER' | 'ERR_ABORTED' | 'ERR_VALUE',
     message: string,

@@ -10,7 +10,7 @@ const timeOffset = 64 ** (timeDigits - 1)
 /** Each token contains 96 random bits. */
 const randomBytes = 12
 /** A pool of random bytes for many tokens, because each request for randomness has a fixed overhead. */
-const pool = Buffer.alloc(randomBytes * 256)
+const randomPool = Buffer.alloc(randomBytes * 256)
 let poolBytesLeft = 0
 let lastMs = -1
 let lastPrefix = ''
@@ -28,9 +28,9 @@ export function newToken(nowMs: number, random?: Random): string {
     const bytes = Buffer.from(Array.from({ length: randomBytes }, () => random.below(256)))
     return timePrefix(nowMs) + bytes.toString('base64url')
   }
-  if (poolBytesLeft === 0) poolBytesLeft = randomFillSync(pool).length
+  if (poolBytesLeft === 0) poolBytesLeft = randomFillSync(randomPool).length
   poolBytesLeft -= randomBytes
-  return timePrefix(nowMs) + pool.toString('base64url', poolBytesLeft, poolBytesLeft + randomBytes)
+  return timePrefix(nowMs) + randomPool.toString('base64url', poolBytesLeft, poolBytesLeft + randomBytes)
 }
 
 /** Returns the token for a job with an idempotency key. The same job name and key always produce the same token. */

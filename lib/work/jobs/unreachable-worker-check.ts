@@ -27,14 +27,14 @@ interface Deps {
  */
 export class UnreachableWorkerCheck {
   readonly #deps: Deps
-  #pending: { readonly job: FoundJob; readonly mayBeLocal: boolean; cancel(): void } | undefined
+  #pendingCheck: { readonly job: FoundJob; readonly mayBeLocal: boolean; cancel(): void } | undefined
   /** Rate limits the lookups, because each one reads the whole job and delays other queue operations. */
   #nextLookupAt = -Infinity
   /**
    * A token chosen at random from those polled since the last lookup. Always choosing the first could skip the same
    * jobs in every round.
    */
-  readonly #sample = { token: '', polls: 0 }
+  readonly #sampledToken = { token: '', polls: 0 }
   readonly #random: Random
   #hasWarned = false
 
@@ -43,8 +43,8 @@ export class UnreachableWorkerCheck {
     this.#random = deps.port.random.fork('unseen jobs')
   }
 
-  get #isIdle(): boolean {
-    return !this.#hasWarned && this.#pending === undefined && this.#isActive
+  get #canStartCheck(): boolean {
+    return !this.#hasWarned && this.#pendingCheck === undefined && this.#isActive
   }
 
   get #isActive(): boolean {
@@ -55,8 +55,8 @@ export class UnreachableWorkerCheck {
   async checkToken(token: string): Promise<void> {
     const { port, store } = this.#deps
     // An engine that can't list jobs doesn't know which jobs are running.
-    if (!this.#isIdle || store.engine.lists === undefined) return
-    const sample = this.#sample
+    if (!this.#canStartCheck || store.engine.lists === undefined) return
+    const sample = this.#sampledToken
     if (randomChance(this.#random, 1 / ++sample.polls)) sample.token = token
     if (port.clock.now() < this.#nextLookupAt) return
     sample.polls = 0
@@ -68,13 +68,13 @@ export class UnreachableWorkerCheck {
 
   /** Schedules a check for a job that no worker has reported. */
   check(job: FoundJob): void {
-    if (!this.#isIdle || job.state !== 'running') return
+    if (!this.#canStartCheck || job.state !== 'running') return
     const { port, consumers } = this.#deps
     const cancel = port.clock.after(confirmDelayMs, () => {
       this.flush()
       this.#confirm(job).catch(() => undefined)
     })
-    this.#pending = { job, mayBeLocal: consumers.serves(job.service), cancel }
+    this.#pendingCheck = { job, mayBeLocal: consumers.serves(job.service), cancel }
   }
 
   /**
@@ -82,11 +82,11 @@ export class UnreachableWorkerCheck {
    * script gets the warning at shutdown.
    */
   flush(): void {
-    if (this.#pending === undefined) return
+    if (this.#pendingCheck === undefined) return
     const { port } = this.#deps
-    const { job, mayBeLocal } = this.#pending
-    this.#pending.cancel()
-    this.#pending = undefined
+    const { job, mayBeLocal } = this.#pendingCheck
+    this.#pendingCheck.cancel()
+    this.#pendingCheck = undefined
     if (!mayBeLocal && port.hasJoined && port.state.view.peers('all').length === 0) this.#warn(job)
   }
 

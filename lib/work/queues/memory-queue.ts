@@ -7,7 +7,7 @@ import { checkFaults, type Faults, noFaults, type QueueFaults } from '../../queu
 import { Queue, type QueuePeer } from '../../queue/queue.js'
 import type { Telepathine } from '../../telepathine.js'
 
-export function openMemory({ keepMs }: EngineSettings): MemoryQueue {
+export function openMemoryQueue({ keepMs }: EngineSettings): MemoryQueue {
   return new MemoryQueue(new MemoryQueueState(keepMs))
 }
 

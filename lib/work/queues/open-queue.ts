@@ -28,5 +28,5 @@ export async function openQueue(url: string | DatabasePool, options: QueueOption
     warnIgnoredOption('name', 'for a queue in a directory', 'use a separate directory for each queue')
   }
   if (url !== 'memory:') return openPersistentQueue(url, settings)
-  return (await import('./memory-queue.js')).openMemory(settings)
+  return (await import('./memory-queue.js')).openMemoryQueue(settings)
 }

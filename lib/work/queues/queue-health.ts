@@ -18,38 +18,38 @@ export class QueueHealth {
   readonly #port: PeerPort
   readonly #queue: Queue
   readonly #unobserve: () => void
-  #cancel: (() => void) | undefined
+  #cancelProbe: (() => void) | undefined
   /** The number of intervals for which the current probe has had no response, or undefined if no probe is in flight. */
   #overdueIntervals: number | undefined
   /** Whether the current problem was logged only as a missing response. */
-  #lacksCause = false
+  #wasLoggedWithoutCause = false
   #isEnded = false
 
   constructor(port: PeerPort, queue: Queue) {
     this.#port = port
     this.#queue = queue
-    this.#unobserve = port.observe({ started: () => this.#scheduleProbe(), stopping: () => this.#cancel?.() })
+    this.#unobserve = port.observe({ started: () => this.#scheduleProbe(), stopping: () => this.#cancelProbe?.() })
   }
 
   /** Reports a failed engine operation. */
-  readonly failed = (error: unknown): void => {
+  readonly reportFailure = (error: unknown): void => {
     if (this.#isEnded) return
     const { problems } = this.#port
     const finding = this.#createFinding(shortErrorMessage(error))
     // A problem is logged once, but an idle worker has no other way to learn why its engine can't reconnect.
-    if (this.#lacksCause && problems.counts.queue > 0) problems.logPrivate('warn', formatReport(finding))
-    this.#lacksCause = false
+    if (this.#wasLoggedWithoutCause && problems.counts.queue > 0) problems.logPrivate('warn', formatReport(finding))
+    this.#wasLoggedWithoutCause = false
     problems.report(finding, problemDurationMs)
   }
 
   end(): void {
     this.#isEnded = true
     this.#unobserve()
-    this.#cancel?.()
+    this.#cancelProbe?.()
   }
 
   #scheduleProbe(): void {
-    if (this.#port.problems.isEnabled) this.#cancel = this.#port.clock.after(probeIntervalMs, () => this.#probe())
+    if (this.#port.problems.isEnabled) this.#cancelProbe = this.#port.clock.after(probeIntervalMs, () => this.#probe())
   }
 
   #probe(): void {
@@ -65,12 +65,12 @@ export class QueueHealth {
     // RabbitMQ, the only engine without `records`, serves outcomes from memory, so probe its job counts instead. Other
     // engines look up an outcome, because counts are expensive on JetStream.
     const response = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
-    void response.catch(this.failed).finally(() => (this.#overdueIntervals = undefined))
+    void response.catch(this.reportFailure).finally(() => (this.#overdueIntervals = undefined))
   }
 
   #reportNoResponse(ms: number): void {
     const { problems } = this.#port
-    this.#lacksCause ||= problems.counts.queue === 0
+    this.#wasLoggedWithoutCause ||= problems.counts.queue === 0
     problems.report(this.#createFinding(`no response for ${ms / 1_000} s`), problemDurationMs)
   }
 

@@ -9,8 +9,8 @@ import type { Queue } from '../../queue/queue.js'
 import { readAdvert } from '../routing/adverts.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 
-const version = 1
-export const identityName = '\0identity'
+const formatVersion = 1
+export const identityRecordName = '\0identity'
 /**
  * The advertisement contains the queue's identity, the names of the peer's leader elections and, if known, its database
  * ID wrapped in a list.
@@ -18,7 +18,7 @@ export const identityName = '\0identity'
 const advertName = 'wq'
 const advertKey = systemKey(advertName)
 const maxAdvertisedElections = 50
-const maxBytes = 16_384
+const maxEncodedBytes = 16_384
 /**
  * A mismatch is reported only after it has lasted this long, because peers may read a new identity up to five seconds
  * apart.
@@ -47,7 +47,7 @@ export class QueueIdentity implements PeerObserver {
   readonly #queue: Queue
   readonly #registry: ServiceRegistry
   /** The queues of other peers, by peer name. There is at most one entry per cluster member. */
-  readonly #others = new Map<string, OtherQueue>()
+  readonly #otherQueues = new Map<string, OtherQueue>()
   /** The names of the leader elections that this peer has joined. A name can occur more than once. */
   readonly #elections: string[] = []
   readonly #unobserve: () => void
@@ -55,7 +55,7 @@ export class QueueIdentity implements PeerObserver {
   /**
    * Distinguishes a database from its copies, which have the same identity. Empty if the engine can't distinguish them.
    */
-  #database = ''
+  #databaseId = ''
   #seenAt = 0
   #isAdvertised = false
   #isEnded = false
@@ -76,25 +76,25 @@ export class QueueIdentity implements PeerObserver {
    * @param found the result of {@link findIdentity}
    */
   async update(found: string | undefined): Promise<string | undefined> {
-    const stored = found ?? (await this.#create())
+    const stored = found ?? (await this.#createIdentity())
     const identity = stored && shortHash(`${stored} ${this.#queue.place}`)
     // Reread the database ID, because a database can move while keeping its address. A peer that started after the move
     // would then appear to be using a copy.
     const mayHaveMoved = identity !== this.#identity || this.#findMismatchedPeers().size > 0
     const { values } = this.#queue.engine
     const database =
-      mayHaveMoved && values?.place ? await values.place().then((it) => it && shortHash(it)) : this.#database
-    const isSame = identity === this.#identity && database === this.#database
+      mayHaveMoved && values?.place ? await values.place().then((it) => it && shortHash(it)) : this.#databaseId
+    const isSame = identity === this.#identity && database === this.#databaseId
     if (this.#isEnded || (isSame && this.#isAdvertised)) return stored
     if (!isSame) this.#seenAt = this.#port.clock.now()
     this.#identity = identity
-    this.#database = database
+    this.#databaseId = database
     this.#advertise()
     return stored
   }
 
   /** Advertises that this peer has joined a leader election. Returns a function that undoes this. */
-  lead(name: string): () => void {
+  addElection(name: string): () => void {
     this.#elections.push(name)
     this.#advertise()
     return () => {
@@ -134,7 +134,7 @@ export class QueueIdentity implements PeerObserver {
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
       if (notice.kind === 'peer:forgotten') {
-        this.#others.delete(notice.peer)
+        this.#otherQueues.delete(notice.peer)
       } else if (notice.kind === 'peer:start') {
         this.#scheduleComparison()
       } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
@@ -144,22 +144,22 @@ export class QueueIdentity implements PeerObserver {
   }
 
   #handleAdvert(peer: string, [identity, ...elections]: readonly unknown[]): void {
-    if (typeof identity !== 'string') return void this.#others.delete(peer)
-    const known = this.#others.get(peer)
+    if (typeof identity !== 'string') return void this.#otherQueues.delete(peer)
+    const known = this.#otherQueues.get(peer)
     const listed: unknown = elections.find(Array.isArray)?.[0]
     const database = typeof listed === 'string' ? listed : ''
     const seenAt = known?.identity === identity && known.database === database ? known.seenAt : this.#port.clock.now()
-    this.#others.set(peer, { identity, database, elections, seenAt })
+    this.#otherQueues.set(peer, { identity, database, elections, seenAt })
     this.#scheduleComparison()
   }
 
-  async #create(): Promise<string | undefined> {
+  async #createIdentity(): Promise<string | undefined> {
     const { records } = this.#queue.engine
     const random = this.#port.random.fork('queue identity')
     const numbers = [this.#port.clock.wall(), random.below(2 ** 32), random.below(2 ** 32)]
-    const bytes = toOwnedBytes(encodeValue([version, shortHash(numbers.join(' '))], maxBytes))
-    await records?.replace({ name: identityName, revision: 0, bytes }, [])
-    const record = await records?.get(identityName)
+    const bytes = toOwnedBytes(encodeValue([formatVersion, shortHash(numbers.join(' '))], maxEncodedBytes))
+    await records?.replace({ name: identityRecordName, revision: 0, bytes }, [])
+    const record = await records?.get(identityRecordName)
     return record && findIdentity([record])
   }
 
@@ -168,9 +168,9 @@ export class QueueIdentity implements PeerObserver {
     const fields = [
       this.#identity,
       ...this.#elections.slice(0, maxAdvertisedElections),
-      ...(this.#database === '' ? [] : [[this.#database]]),
+      ...(this.#databaseId === '' ? [] : [[this.#databaseId]]),
     ]
-    const advert = this.#identity === undefined ? undefined : toOwnedBytes(encodeValue(fields, maxBytes))
+    const advert = this.#identity === undefined ? undefined : toOwnedBytes(encodeValue(fields, maxEncodedBytes))
     try {
       this.#isAdvertised = this.#port.advertise(advertName, advert)
     } catch {
@@ -183,9 +183,9 @@ export class QueueIdentity implements PeerObserver {
   #findMismatchedPeers(): Map<string, OtherQueue> {
     const own = this.#identity
     const differs = ({ identity, database }: OtherQueue): boolean =>
-      identity !== own || (database !== this.#database && database !== '' && this.#database !== '')
+      identity !== own || (database !== this.#databaseId && database !== '' && this.#databaseId !== '')
     return new Map(
-      [...this.#others].filter(
+      [...this.#otherQueues].filter(
         ([peer, other]) =>
           own !== undefined && differs(other) && peer !== this.#port.name && this.#registry.isAlive(peer),
       ),
@@ -197,21 +197,21 @@ export class QueueIdentity implements PeerObserver {
    */
   #scheduleComparison(): void {
     if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
-    this.#cancelTimer = this.#port.clock.after(0, () => this.#compareAll())
+    this.#cancelTimer = this.#port.clock.after(0, () => this.#checkMismatchedPeers())
   }
 
-  #compareAll(): void {
+  #checkMismatchedPeers(): void {
     const { clock } = this.#port
     let waitMs = Infinity
     for (const [peer, other] of this.#findMismatchedPeers()) {
       const remainingMs = Math.ceil(Math.max(other.seenAt, this.#seenAt) + mismatchDelayMs - clock.now())
-      if (remainingMs <= 0) this.#compare(peer, other)
+      if (remainingMs <= 0) this.#reportSharedName(peer, other)
       waitMs = Math.min(waitMs, remainingMs <= 0 ? mismatchDelayMs : remainingMs)
     }
-    this.#cancelTimer = waitMs === Infinity ? undefined : clock.after(waitMs, () => this.#compareAll())
+    this.#cancelTimer = waitMs === Infinity ? undefined : clock.after(waitMs, () => this.#checkMismatchedPeers())
   }
 
-  #compare(peer: string, { elections }: OtherQueue): void {
+  #reportSharedName(peer: string, { elections }: OtherQueue): void {
     const own = this.#registry.getPeerEndpoints(this.#port.name)
     const [served] =
       [...this.#registry.getPeerEndpoints(peer)].find(
@@ -230,7 +230,7 @@ export class QueueIdentity implements PeerObserver {
 
 /** Returns the queue's stored identity, which changes if the queue loses its data. */
 export function findIdentity(records: readonly EngineRecord[]): string | undefined {
-  const bytes = records.find(({ name }) => name === identityName)?.bytes
+  const bytes = records.find(({ name }) => name === identityRecordName)?.bytes
   return bytes && Buffer.from(bytes).toString('base64url')
 }
 

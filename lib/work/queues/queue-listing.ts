@@ -1,7 +1,7 @@
 import type { PeerPort } from '../../peer/port.js'
 import type { EngineDirectory } from '../../queue/engine.js'
 
-const retryMs = 1_000
+const retryDelayMs = 1_000
 
 /** Registers a running peer in its queue's peer directory, so that other processes can find it with `queue.peers()`. */
 export class QueueListing {
@@ -41,6 +41,6 @@ export class QueueListing {
     )
     if (stopCount !== this.#stopCount) return
     if (isListed) this.#port.refreshSeeds()
-    else this.#cancelTimer = this.#port.clock.after(retryMs, () => void this.#announce())
+    else this.#cancelTimer = this.#port.clock.after(retryDelayMs, () => void this.#announce())
   }
 }

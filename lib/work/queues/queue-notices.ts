@@ -46,18 +46,18 @@ export class QueueNotices implements PeerObserver {
    * member.
    */
   readonly #processes = new Map<string, { readonly id: string; readonly site: string }>()
-  readonly #live = new Set<string>()
+  readonly #livePeers = new Set<string>()
   /** The engine process IDs of peers that were declared dead but whose ports haven't refused a connection yet. */
-  readonly #failed = new Map<string, string>()
+  readonly #failedPeers = new Map<string, string>()
   #engine: EngineNotices | undefined
-  #advertised: string | undefined
-  #unsent: QueueNotice[] = []
+  #advertisedProcessId: string | undefined
+  #unsentNotices: QueueNotice[] = []
   #cancelTimer: (() => void) | undefined
 
   /** Connects an engine to the engines of other peers. Returns a function that disconnects it. */
   static connect(port: PeerPort, engine: EngineNotices): () => void {
     const own = port.getOrCreate(QueueNotices, () => new QueueNotices(port))
-    const unlisten = engine.listen((notice) => own.#collect(notice))
+    const unlisten = engine.listen((notice) => own.#enqueueNotice(notice))
     own.#engine = engine
     own.#advertise()
     return () => {
@@ -75,27 +75,27 @@ export class QueueNotices implements PeerObserver {
   }
 
   started(): void {
-    this.#advertised = undefined
+    this.#advertisedProcessId = undefined
     this.#advertise()
   }
 
   stopping(): void {
     this.#flush()
     this.#processes.clear()
-    this.#live.clear()
-    this.#failed.clear()
+    this.#livePeers.clear()
+    this.#failedPeers.clear()
   }
 
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
       if (notice.kind === 'peer:start') {
-        this.#failed.delete(notice.peer)
-        this.#live.add(notice.peer)
+        this.#failedPeers.delete(notice.peer)
+        this.#livePeers.add(notice.peer)
       } else if (notice.kind === 'peer:stop') {
-        this.#live.delete(notice.peer)
+        this.#livePeers.delete(notice.peer)
         if (notice.reason === 'failed') this.#probe(notice.peer)
       } else if (notice.kind === 'peer:forgotten') {
-        this.#failed.delete(notice.peer)
+        this.#failedPeers.delete(notice.peer)
         this.#processes.delete(notice.peer)
       } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
         const [id, site = ''] = (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? []
@@ -107,9 +107,9 @@ export class QueueNotices implements PeerObserver {
   }
 
   linkDown(peer: string, how: LinkDown): void {
-    const id = this.#failed.get(peer)
+    const id = this.#failedPeers.get(peer)
     if (id === undefined || how !== 'refused') return
-    this.#failed.delete(peer)
+    this.#failedPeers.delete(peer)
     this.#engine?.refused(id)
   }
 
@@ -126,15 +126,15 @@ export class QueueNotices implements PeerObserver {
   #probe(peer: string): void {
     const found = this.#processes.get(peer)
     if (found === undefined || this.#engine === undefined || mayDialWrongSocket(this.#port, peer, found.site)) return
-    this.#failed.set(peer, found.id)
+    this.#failedPeers.set(peer, found.id)
     this.#port.send(peer, encodeFrame([[], [], [], false]))
   }
 
-  #collect(notice: QueueNotice): void {
+  #enqueueNotice(notice: QueueNotice): void {
     // Refresh the advertisement, because the engine's process ID changes when its thread is replaced.
     this.#advertise()
     if (this.#processes.size === 0) return
-    this.#unsent.push(notice)
+    this.#unsentNotices.push(notice)
     const ms = Math.floor(this.#processes.size / receiversPerMs)
     if (ms === 0) this.#flush()
     else this.#cancelTimer ??= this.#port.clock.after(ms, () => this.#flush())
@@ -142,7 +142,7 @@ export class QueueNotices implements PeerObserver {
 
   #flush(): void {
     const port = this.#port
-    const unsent = this.#unsent.splice(0)
+    const unsent = this.#unsentNotices.splice(0)
     this.#cancelTimer?.()
     this.#cancelTimer = undefined
     const services = [...new Set(unsent.flatMap((notice) => notice.services))]
@@ -154,18 +154,18 @@ export class QueueNotices implements PeerObserver {
       const frame = encodeFrame([...lists, hasCancelled])
       for (const peer of this.#processes.keys()) {
         // Skip a peer that is lagging. It will find the changes the next time it polls.
-        if (this.#live.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
+        if (this.#livePeers.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
       }
     }
   }
 
   #advertise(): void {
     const id = this.#engine?.process
-    if (id === this.#advertised || !this.#port.isRunning) return
+    if (id === this.#advertisedProcessId || !this.#port.isRunning) return
     try {
       const advert =
         id === undefined ? undefined : toOwnedBytes(encodeValue([id, listenerId(this.#port)], maxFrameBytes))
-      if (this.#port.advertise(advertName, advert)) this.#advertised = id
+      if (this.#port.advertise(advertName, advert)) this.#advertisedProcessId = id
     } catch {
       // The peer's state is full. The next notification retries the advertisement.
     }

@@ -1,7 +1,7 @@
 /** The average rate of load advertisements for the whole cluster. Each one costs every peer two messages. */
-const advertsPerMs = 5 / 1_000
+const advertisementsPerMs = 5 / 1_000
 /** The number of advertisements that may exceed the rate before any are held back. */
-const advertBurst = 12
+const advertisementBurst = 12
 /** The maximum priority that a change in load can add to an advertisement. One unit equals one second of age. */
 const maxChangePriority = 64
 /**
@@ -33,7 +33,7 @@ export interface LoadUpdate {
  * long-delayed updates go first. While updates are held back, callers have stale load information, so some calls probe
  * their two candidate workers first.
  */
-export class AdvertBudget {
+export class AdvertisementBudget {
   readonly #peerCount: () => number
   /** The time at which all advertisements so far will have been paid off at the allowed rate. */
   #debtFreeAt = -Infinity
@@ -44,32 +44,35 @@ export class AdvertBudget {
   }
 
   /** Records a load advertisement that was sent or received. */
-  count(now: number): void {
+  recordAdvertisement(now: number): void {
     // Cap the debt, because workers on older releases ignore the budget and could otherwise silence all other workers.
-    const maxDebt = advertBurst + maxChangePriority + this.#peerCount() / 4
-    this.#debtFreeAt = Math.min(Math.max(this.#debtFreeAt, now) + 1 / advertsPerMs, now + maxDebt / advertsPerMs)
+    const maxDebt = advertisementBurst + maxChangePriority + this.#peerCount() / 4
+    this.#debtFreeAt = Math.min(
+      Math.max(this.#debtFreeAt, now) + 1 / advertisementsPerMs,
+      now + maxDebt / advertisementsPerMs,
+    )
   }
 
   /** Whether a worker may advertise its update now. */
   allows({ inflight, previousInflight, ageMs, statusChange }: LoadUpdate, now: number): boolean {
     // Random variation alone changes a load by about its square root, so normalize the change by that.
     const change = (inflight - previousInflight) ** 2 / (1 + Math.min(inflight, previousInflight))
-    return ageMs / 1_000 + Math.min(maxChangePriority, 4 * change + statusChange ** 2 / 2) >= this.#debt(now)
+    return ageMs / 1_000 + Math.min(maxChangePriority, 4 * change + statusChange ** 2 / 2) >= this.#getDebt(now)
   }
 
   /**
    * Whether the next call should probe its candidates. It should if advertisements are being held back and few calls
    * have probed recently.
    */
-  wantsProbe(now: number): boolean {
-    return this.#debt(now) > 1 && this.#probeDebtFreeAt - now <= probeBurst * probeIntervalMs
+  shouldProbe(now: number): boolean {
+    return this.#getDebt(now) > 1 && this.#probeDebtFreeAt - now <= probeBurst * probeIntervalMs
   }
 
-  countProbe(now: number): void {
+  recordProbe(now: number): void {
     this.#probeDebtFreeAt = Math.max(this.#probeDebtFreeAt, now) + probeIntervalMs
   }
 
-  #debt(now: number): number {
-    return (this.#debtFreeAt - now) * advertsPerMs - advertBurst
+  #getDebt(now: number): number {
+    return (this.#debtFreeAt - now) * advertisementsPerMs - advertisementBurst
   }
 }

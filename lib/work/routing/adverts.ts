@@ -4,7 +4,7 @@ import { type ServiceStats, statsToAdvert } from '../stats.js'
 import type { AdvertisedEntities } from './entity-stats.js'
 
 /** The information that a worker advertises about a service. */
-export interface Offer {
+export interface ServiceOffer {
   readonly version: string | undefined
   readonly concurrency: number
   readonly tags: readonly string[]
@@ -13,7 +13,7 @@ export interface Offer {
 }
 
 /** A service's advertisement is named `ws` followed by the service name. The load advertisement is named `wl`. */
-export const offerPrefix = 'ws'
+export const serviceAdvertPrefix = 'ws'
 export const loadAdvertName = 'wl'
 
 /**
@@ -28,7 +28,7 @@ const maxAdvertBytes = 16_384
 
 export const noStats: ReadonlyMap<string, ServiceStats> = new Map()
 
-export function encodeOffer({ version, concurrency, tags, durable }: Offer): Uint8Array {
+export function encodeOffer({ version, concurrency, tags, durable }: ServiceOffer): Uint8Array {
   return encodeAdvert([version, concurrency, tags, durable])
 }
 
@@ -58,7 +58,7 @@ export function readAdvert(value: Uint8Array): readonly unknown[] | undefined {
 }
 
 /** Parses the fields of a service advertisement. Returns undefined if they are malformed. */
-export function readOffer(fields: readonly unknown[] | undefined): Offer | undefined {
+export function readOffer(fields: readonly unknown[] | undefined): ServiceOffer | undefined {
   if (fields === undefined) return undefined
   const [version, concurrency, tags, durable] = fields
   if (!Number.isSafeInteger(concurrency) || (concurrency as number) < 1 || !Array.isArray(tags)) return undefined

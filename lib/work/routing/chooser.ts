@@ -20,7 +20,7 @@ export interface Routing {
 export interface RoutedCall {
   readonly spec: { readonly service: string; readonly routing: Routing }
   /** The peers that earlier attempts were sent to. */
-  readonly tried: ReadonlySet<string> | undefined
+  readonly triedPeers: ReadonlySet<string> | undefined
   /** Set when the user's selector throws. */
   selectorError: TelepathineError | undefined
 }
@@ -56,24 +56,24 @@ export class EndpointChooser {
   choose(call: RoutedCall): Endpoint | undefined {
     const {
       spec: { service, routing },
-      tried,
+      triedPeers,
     } = call
     const { policy } = routing
     let endpoints = this.candidates(service, routing)
-    if (tried !== undefined) endpoints = endpoints.filter(({ peer }) => !tried.has(peer))
+    if (triedPeers !== undefined) endpoints = endpoints.filter(({ peer }) => !triedPeers.has(peer))
     // Sticky routing ignores the circuit breaker, because only membership changes may move a key.
-    if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.healthy(endpoints)
+    if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.filterHealthy(endpoints)
     if (typeof policy === 'function') return runSelector(call, policy, endpoints)
     return choose(policy, endpoints, this.#random, () => this.#nextRoundRobinIndex(service))
   }
 
   /** Whether more than one endpoint could serve a call. */
-  hasChoice({ spec: { service, routing } }: RoutedCall): boolean {
+  hasMultipleCandidates({ spec: { service, routing } }: RoutedCall): boolean {
     return this.candidates(service, routing).length > 1
   }
 
   /** Filters out the endpoints that the circuit breaker has ejected. */
-  healthy(endpoints: readonly Endpoint[]): readonly Endpoint[] {
+  filterHealthy(endpoints: readonly Endpoint[]): readonly Endpoint[] {
     if (this.#ejectedUntil === -Infinity) return endpoints
     const now = this.#clock.now()
     if (now < this.#ejectedUntil) return withoutEjected(endpoints, now)
@@ -82,8 +82,8 @@ export class EndpointChooser {
   }
 
   /** Records a failed call. After several consecutive failures, the circuit breaker ejects the endpoint. */
-  failed(service: string, endpoint: Endpoint): void {
-    if (!endpoint.health.failed()) return
+  recordFailure(service: string, endpoint: Endpoint): void {
+    if (!endpoint.health.recordFailure()) return
     const now = this.#clock.now()
     if (!mayEject(this.#registry.endpoints(service), now)) return
     this.#ejectedUntil = Math.max(this.#ejectedUntil, endpoint.health.eject(now))
@@ -103,7 +103,7 @@ export class EndpointChooser {
  */
 function runSelector(call: RoutedCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
   try {
-    const selected: unknown = selector(endpoints.map(workerInfo))
+    const selected: unknown = selector(endpoints.map(toWorkerInfo))
     for (const each of Array.isArray(selected) ? selected : [selected]) {
       const name = typeof each === 'object' && each !== null ? (each as Partial<WorkerInfo>).peer : each
       const endpoint = endpoints.find(({ peer }) => peer === name)
@@ -116,6 +116,6 @@ function runSelector(call: RoutedCall, selector: Selector, endpoints: readonly E
 }
 
 /** Converts an endpoint to its public representation. */
-export function workerInfo({ peer, status, offer }: Endpoint): WorkerInfo {
+export function toWorkerInfo({ peer, status, offer }: Endpoint): WorkerInfo {
   return { peer, load: status, tags: offer.tags, version: offer.version }
 }

@@ -23,13 +23,13 @@ export class EndpointHealth {
     return now < this.#ejectedUntil
   }
 
-  succeeded(): void {
+  recordSuccess(): void {
     this.#failures = 0
     this.#ejections = 0
   }
 
   /** Records a failure, and returns true if the endpoint should be ejected. */
-  failed(): boolean {
+  recordFailure(): boolean {
     return ++this.#failures >= maxFailures
   }
 

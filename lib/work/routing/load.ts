@@ -19,10 +19,10 @@ export class LoadEstimate {
   stats: ReadonlyMap<string, ServiceStats> | undefined
   /** The worker's total number of calls when `stats` was advertised, including calls to services that `stats` omits. */
   #advertisedCalls = 0
-  #stamp: number | undefined
+  #lastReportStamp: number | undefined
   #statusStamp = 0
-  #reported = 0
-  #sentSince = 0
+  #reportedInflight = 0
+  #sentSinceReport = 0
 
   /**
    * Records the number of calls that are running or waiting on the worker. A report is ignored unless its stamp is
@@ -31,10 +31,10 @@ export class LoadEstimate {
   report(stamp: number, inflight: number): void {
     // Compare stamps modulo 2^32, because a busy worker's stamp wraps around within hours. Advertisements keep the gaps
     // small.
-    if (this.#stamp !== undefined && ((stamp - this.#stamp) | 0) <= 0) return
-    this.#stamp = stamp
-    this.#reported = inflight
-    this.#sentSince = 0
+    if (this.#lastReportStamp !== undefined && ((stamp - this.#lastReportStamp) | 0) <= 0) return
+    this.#lastReportStamp = stamp
+    this.#reportedInflight = inflight
+    this.#sentSinceReport = 0
   }
 
   /**
@@ -62,15 +62,15 @@ export class LoadEstimate {
 
   /** Discards the reports from a worker that has restarted, because its new stamps would otherwise appear outdated. */
   reset(): void {
-    this.#stamp = undefined
+    this.#lastReportStamp = undefined
     this.#statusStamp = 0
-    this.#reported = 0
-    this.#sentSince = 0
+    this.#reportedInflight = 0
+    this.#sentSinceReport = 0
   }
 
   callSent(): void {
     this.outstanding++
-    this.#sentSince++
+    this.#sentSinceReport++
   }
 
   callEnded(): void {
@@ -79,7 +79,7 @@ export class LoadEstimate {
 
   /** The estimated number of calls that are running or waiting on the worker. */
   get inflight(): number {
-    return Math.max(this.#reported + this.#sentSince, this.outstanding)
+    return Math.max(this.#reportedInflight + this.#sentSinceReport, this.outstanding)
   }
 }
 
@@ -98,7 +98,7 @@ interface ProbeGroup {
  */
 export class LoadProbes {
   readonly #clock: Clock
-  readonly #byPeer = new Map<string, Set<ProbeGroup>>()
+  readonly #groupsByPeer = new Map<string, Set<ProbeGroup>>()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -117,15 +117,15 @@ export class LoadProbes {
     const group: ProbeGroup = { pending: new Set(peers), finish }
     const cancelTimer = this.#clock.after(maxMs, finish)
     for (const peer of group.pending) {
-      const groups = this.#byPeer.get(peer) ?? new Set()
-      this.#byPeer.set(peer, groups.add(group))
+      const groups = this.#groupsByPeer.get(peer) ?? new Set()
+      this.#groupsByPeer.set(peer, groups.add(group))
     }
     return cancel
   }
 
   /** Called when a peer has responded to a probe or has been lost. All groups stop waiting for that peer. */
-  answered(peer: string): void {
-    const groups = this.#byPeer.get(peer)
+  stopWaitingFor(peer: string): void {
+    const groups = this.#groupsByPeer.get(peer)
     if (groups === undefined) return
     for (const group of groups) {
       group.pending.delete(peer)
@@ -135,8 +135,8 @@ export class LoadProbes {
   }
 
   #remove(peer: string, group: ProbeGroup): void {
-    const groups = this.#byPeer.get(peer)
-    if (groups?.delete(group) === true && groups.size === 0) this.#byPeer.delete(peer)
+    const groups = this.#groupsByPeer.get(peer)
+    if (groups?.delete(group) === true && groups.size === 0) this.#groupsByPeer.delete(peer)
   }
 }
 

@@ -12,7 +12,7 @@ interface Waiter {
 /** A condition to wait for, with its timeout and abort signal. */
 export interface WaitCondition {
   /** Describes the wait in error messages. */
-  readonly what: string
+  readonly description: string
   readonly isMet: () => boolean
   readonly timeoutMs: number
   readonly signal: AbortSignal | undefined
@@ -32,13 +32,13 @@ export class RegistryWaiters {
   }
 
   /** Resolves once the condition is met. Rejects after the timeout, or when the signal aborts. */
-  wait(owner: object, { what, isMet, timeoutMs, signal }: WaitCondition): Promise<void> {
+  wait(owner: object, { description, isMet, timeoutMs, signal }: WaitCondition): Promise<void> {
     if (signal?.aborted === true) return Promise.reject(createAbortError(signal))
     if (isMet()) return Promise.resolve()
     return new Promise((resolve, reject) => {
       const aborted = (): void => waiter.settle(createAbortError(signal))
       const onTimeout = (): void => {
-        waiter.settle(redactedError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
+        waiter.settle(redactedError('ERR_TIMEOUT', `${description} took longer than ${timeoutMs} ms`))
       }
       const cancelTimer = setLongTimeout(this.#clock, timeoutMs, onTimeout)
       const waiter: Waiter = {

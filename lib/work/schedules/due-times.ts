@@ -27,11 +27,11 @@ export interface ScheduleProgress {
   /** The time of the last run that was enqueued or skipped. */
   readonly lastMs: number
   /** The most recent periods before `lastMs` that were skipped. */
-  readonly gaps: readonly Gap[]
+  readonly gaps: readonly ScheduleGap[]
 }
 
 /** A period in which no run has been enqueued. Both bounds are exclusive. */
-export interface Gap {
+export interface ScheduleGap {
   readonly afterMs: number
   readonly untilMs: number
   /** Whether the schedule is currently continuing within this gap. */
@@ -62,7 +62,7 @@ export interface DueRules {
 }
 
 /** Returns the runs that are due, or undefined if the schedule's progress doesn't change. */
-export function dueTimes(
+export function getDueRuns(
   timetable: Timetable,
   progress: ScheduleProgress,
   reading: ClockReading,
@@ -103,39 +103,39 @@ export function skipUntilNow(progress: ScheduleProgress | undefined, nowMs: numb
 }
 
 /** Returns the time of the next run that will be enqueued. */
-export function nextTime(timetable: Timetable, progress: ScheduleProgress, nowMs: number): number | undefined {
+export function getNextRunTime(timetable: Timetable, progress: ScheduleProgress, nowMs: number): number | undefined {
   const next = timetable.next(nowMs)
   if (next === undefined || next > progress.lastMs || findGap(progress, next) !== undefined) return next
   return timetable.next(progress.lastMs)
 }
 
 /** Whether the schedule was advanced by a clock that was far ahead of `nowMs`. */
-export function isAhead({ lastMs }: ScheduleProgress, nowMs: number): boolean {
+export function isProgressAhead({ lastMs }: ScheduleProgress, nowMs: number): boolean {
   return lastMs - nowMs > aheadToleranceMs
 }
 
-function findGap(progress: ScheduleProgress, nowMs: number): Gap | undefined {
+function findGap(progress: ScheduleProgress, nowMs: number): ScheduleGap | undefined {
   const gap = progress.gaps.find(({ afterMs, untilMs }) => afterMs <= nowMs && nowMs < untilMs)
   // Ignore a closed gap if this clock is only slightly behind, or it would enqueue runs from a pause that has just
   // ended.
-  return gap?.isOpen === true || isAhead(progress, nowMs) ? gap : undefined
+  return gap?.isOpen === true || isProgressAhead(progress, nowMs) ? gap : undefined
 }
 
 /**
  * Returns the time after which runs are due. Earlier runs in a newly opened gap aren't caught up, because the gap may
  * have been a pause.
  */
-function getCatchUpStart({ lastMs }: ScheduleProgress, gap: Gap | undefined, nowMs: number): number {
+function getCatchUpStart({ lastMs }: ScheduleProgress, gap: ScheduleGap | undefined, nowMs: number): number {
   if (gap === undefined) return lastMs
   return gap.isOpen ? gap.afterMs : Math.max(gap.afterMs, nowMs - lateToleranceMs)
 }
 
-function openGap({ lastMs, gaps }: ScheduleProgress, gap: Gap, afterMs: number): ScheduleProgress {
+function openGap({ lastMs, gaps }: ScheduleProgress, gap: ScheduleGap, afterMs: number): ScheduleProgress {
   return { lastMs, gaps: gaps.map((each) => (each === gap ? { ...gap, afterMs, isOpen: true } : each)) }
 }
 
 /** Closes all gaps, and adds a new one from `lastMs` to `untilMs` if that period is longer than `aheadToleranceMs`. */
-function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): Gap[] {
+function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): ScheduleGap[] {
   const added = untilMs - lastMs > aheadToleranceMs ? [{ afterMs: lastMs, untilMs }] : []
   return [...gaps, ...added].slice(-maxGaps).map((gap) => ({ ...gap, isOpen: false }))
 }

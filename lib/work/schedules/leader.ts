@@ -36,7 +36,7 @@ export class LeaderElections {
     const { engine, locks } = this.#queue
     requireCapability(engine, 'locks', 'lead')
     const leader = new LeaderCandidate({ name, act, locks, clock: this.#port.clock, failed })
-    const withdrawAdvert = this.#identity.lead(name)
+    const withdrawAdvert = this.#identity.addElection(name)
     this.#leaders.add(leader)
     if (this.#port.isRunning) leader.start()
     return () => {
@@ -69,7 +69,7 @@ class LeaderCandidate {
   readonly #deps: CandidateDeps
   /** Aborts the current campaign. Undefined while no campaign is running. */
   #controller: AbortController | undefined
-  #ended: Promise<void> = Promise.resolve()
+  #campaignEnded: Promise<void> = Promise.resolve()
 
   constructor(deps: CandidateDeps) {
     this.#deps = deps
@@ -80,21 +80,24 @@ class LeaderCandidate {
     if (this.#controller !== undefined) return
     const { signal } = (this.#controller = new AbortController())
     // Wait for the previous campaign, because its leader function may still be running.
-    this.#ended = this.#ended.then(() => this.#campaign(signal))
+    this.#campaignEnded = this.#campaignEnded.then(() => this.#campaign(signal))
   }
 
   /** Stops campaigning. Resolves once the function has finished and another peer can take over. */
   stop(why: string): Promise<void> {
     this.#controller?.abort(new TelepathineError('ERR_STOPPED', why))
     this.#controller = undefined
-    return this.#ended
+    return this.#campaignEnded
   }
 
   async #campaign(signal: AbortSignal): Promise<void> {
     const { name, locks, clock } = this.#deps
     while (!signal.aborted) {
       try {
-        await locks.hold(`lead ${name}`, (hold) => outsideRequest(() => this.#lead(hold)), { waitMs: Infinity, signal })
+        await locks.hold(`lead ${name}`, (hold) => outsideRequest(() => this.#runLeaderFunction(hold)), {
+          waitMs: Infinity,
+          signal,
+        })
       } catch (error) {
         log('%s: %O', name, error)
       }
@@ -102,7 +105,7 @@ class LeaderCandidate {
     }
   }
 
-  async #lead(hold: LockHold): Promise<void> {
+  async #runLeaderFunction(hold: LockHold): Promise<void> {
     const { act, failed } = this.#deps
     try {
       await act(hold)

@@ -5,7 +5,7 @@ import { type Timetable, createTimetable } from '../../common/time/timetable.js'
 import { TelepathineError } from '../../common/errors.js'
 import { requireCapability } from '../../queue/capabilities.js'
 import type { Engine, EngineRecord, EngineRecords, NewJob } from '../../queue/engine.js'
-import { identityName } from '../queues/queue-identity.js'
+import { identityRecordName } from '../queues/queue-identity.js'
 import {
   decodeDefinition,
   decodeSchedule,
@@ -23,7 +23,7 @@ export interface Schedule extends ScheduleRecord {
   readonly name: string
   readonly revision: number
   readonly bytes: Uint8Array
-  readonly parts: ScheduleDefinition
+  readonly decodedDefinition: ScheduleDefinition
   readonly timetable: Timetable
 }
 
@@ -39,12 +39,12 @@ export interface RefreshResult {
 export class ScheduleStore {
   readonly #engine: Engine
   readonly #slices: ClockedSlices
-  readonly #known = new Map<string, Schedule>()
+  readonly #cachedSchedules = new Map<string, Schedule>()
   /**
    * The IDs that this peer has changed since the last update started. The next update rereads them, because responses
    * can arrive out of order.
    */
-  #changedLocally = new Set<string>()
+  #locallyChangedIds = new Set<string>()
   /** The cursor to pass to `EngineRecords.changes`. */
   #changeCursor: string | undefined
 
@@ -55,7 +55,7 @@ export class ScheduleStore {
 
   /** The schedules as they were last read or written. Each object keeps its identity until that schedule changes. */
   get known(): ReadonlyMap<string, Schedule> {
-    return this.#known
+    return this.#cachedSchedules
   }
 
   /** Reads all schedules from the queue. */
@@ -66,20 +66,20 @@ export class ScheduleStore {
 
   /** Brings {@link ScheduleStore.known} up to date. Calls must not overlap. */
   async update(): Promise<RefreshResult> {
-    const [mark, changedLocally] = [this.#changeCursor, this.#changedLocally]
+    const [mark, changedLocally] = [this.#changeCursor, this.#locallyChangedIds]
     // Reset the cursor, so that the next update reads all records if this one fails.
     this.resetChangeCursor()
-    this.#changedLocally = new Set()
+    this.#locallyChangedIds = new Set()
     const changes = await this.#records.changes?.(mark)
     const ids = changes?.names && [...new Set([...changes.names, ...changedLocally])]
     const records = ids === undefined ? await this.#records.all() : await this.#readRecords(ids)
-    const missing = new Set(ids ?? this.#known.keys())
+    const missing = new Set(ids ?? this.#cachedSchedules.keys())
     await this.#slices.map(records, async (record) => {
       const schedule = await this.#decode(record)
       missing.delete(record.name)
-      if (!this.#changedLocally.has(record.name)) setOrDelete(this.#known, record.name, schedule)
+      if (!this.#locallyChangedIds.has(record.name)) setOrDelete(this.#cachedSchedules, record.name, schedule)
     })
-    for (const id of missing) if (!this.#changedLocally.has(id)) this.#known.delete(id)
+    for (const id of missing) if (!this.#locallyChangedIds.has(id)) this.#cachedSchedules.delete(id)
     this.#changeCursor = changes?.mark
     return { ids, records }
   }
@@ -90,9 +90,9 @@ export class ScheduleStore {
   }
 
   async #readRecords(ids: readonly string[]): Promise<EngineRecord[]> {
-    const others = ids.filter((id) => id !== identityName)
+    const others = ids.filter((id) => id !== identityRecordName)
     const records = await this.#slices.map(others, (id) => this.#records.get(id))
-    return [...records, await this.#records.get(identityName)].filter((record) => record !== undefined)
+    return [...records, await this.#records.get(identityRecordName)].filter((record) => record !== undefined)
   }
 
   /** @throws Rejects with a `TelepathineError`: `ERR_QUEUE` if a newer release stored the schedule. */
@@ -130,16 +130,16 @@ export class ScheduleStore {
 
   async #decode(record: EngineRecord): Promise<Schedule | undefined> {
     const { name, revision, bytes } = record
-    const known = this.#known.get(name)
+    const known = this.#cachedSchedules.get(name)
     // Compare the bytes too, because revisions start over if the server loses its data.
     const isSame = known?.revision === revision && bytes !== undefined && Buffer.compare(known.bytes, bytes) === 0
     return isSame ? known : parseSchedule(record)
   }
 
   #updateCache(id: string, schedule: Schedule | undefined): void {
-    if (this.#known.get(id) === schedule) return
-    setOrDelete(this.#known, id, schedule)
-    this.#changedLocally.add(id)
+    if (this.#cachedSchedules.get(id) === schedule) return
+    setOrDelete(this.#cachedSchedules, id, schedule)
+    this.#locallyChangedIds.add(id)
   }
 }
 
@@ -151,11 +151,11 @@ function setOrDelete(schedules: Map<string, Schedule>, id: string, schedule: Sch
 /** Resolves to undefined if the record isn't a schedule, or is a schedule that this process can't read. */
 async function parseSchedule({ name: id, revision, bytes }: EngineRecord): Promise<Schedule | undefined> {
   const record = bytes && decodeSchedule(bytes)
-  const parts = record && decodeDefinition(record.definition)
-  if (bytes === undefined || record === undefined || parts === undefined) return undefined
+  const decodedDefinition = record && decodeDefinition(record.definition)
+  if (bytes === undefined || record === undefined || decodedDefinition === undefined) return undefined
   try {
-    const timetable = await createTimetable(parts.when)
-    return { ...record, id, name: record.service ?? id, revision, bytes, parts, timetable }
+    const timetable = await createTimetable(decodedDefinition.when)
+    return { ...record, id, name: record.service ?? id, revision, bytes, decodedDefinition, timetable }
   } catch (error) {
     log('schedule %s: %O', id, error)
     return undefined

@@ -4,18 +4,18 @@
  */
 import type { ScheduleSpec } from '../../common/time/timetable.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
-import type { Gap, MissedRunPolicy, ScheduleProgress } from './due-times.js'
+import type { ScheduleGap, MissedRunPolicy, ScheduleProgress } from './due-times.js'
 import type { JobSettings } from '../jobs/job.js'
 import { PayloadForm } from '../wire/payload.js'
 
-const version = 1
+const formatVersion = 1
 /**
  * The format version for schedules with an explicit ID. Release 1.1.0 skips this version, because it would mistake the
  * ID for a job name.
  */
 const versionWithId = 2
 /** Maximum size of an encoded schedule, in bytes. */
-const maxBytes = 96 << 10
+const maxScheduleBytes = 96 << 10
 /** Maximum size of a schedule's input, in bytes. It is limited because every job gets a copy. */
 export const maxScheduledInputBytes = 64 << 10
 
@@ -53,21 +53,21 @@ export function encodeDefinition(definition: ScheduleDefinition): Uint8Array {
   // Omit default values so that the bytes match those of release 1.1.0. Otherwise, the releases would keep replacing
   // each other's definitions.
   if (overlap !== 'allow' || expiresAfterMs !== undefined) fields.push(overlap, expiresAfterMs)
-  return toOwnedBytes(encodeValue(fields, maxBytes))
+  return toOwnedBytes(encodeValue(fields, maxScheduleBytes))
 }
 
 export function encodeSchedule(record: ScheduleRecord): Uint8Array {
   const { service, definition, lastMs, isPaused, token, issuedAt } = record
   const gaps = record.gaps.map(({ afterMs, untilMs, isOpen }) => [afterMs, untilMs, isOpen])
   const fields = [definition, lastMs, isPaused, token, issuedAt, gaps, service]
-  return toOwnedBytes(encodeValue([service === undefined ? version : versionWithId, ...fields], maxBytes))
+  return toOwnedBytes(encodeValue([service === undefined ? formatVersion : versionWithId, ...fields], maxScheduleBytes))
 }
 
 /** Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeSchedule(stored: Uint8Array): ScheduleRecord | undefined {
   const [storedVersion, definition, lastMs, isPaused, token, issuedAt, gaps, service] = decodeList(stored)
   if (service !== undefined && typeof service !== 'string') return undefined
-  if (storedVersion !== (service === undefined ? version : versionWithId)) return undefined
+  if (storedVersion !== (service === undefined ? formatVersion : versionWithId)) return undefined
   if (!(definition instanceof Uint8Array) || typeof lastMs !== 'number') return undefined
   if (typeof isPaused !== 'boolean' || typeof issuedAt !== 'number') return undefined
   if (token !== undefined && typeof token !== 'string') return undefined
@@ -75,7 +75,7 @@ export function decodeSchedule(stored: Uint8Array): ScheduleRecord | undefined {
   return { ...progress, service, definition, isPaused, token, issuedAt }
 }
 
-function decodeGap(fields: unknown): Gap[] {
+function decodeGap(fields: unknown): ScheduleGap[] {
   const [afterMs, untilMs, isOpen] = Array.isArray(fields) ? (fields as unknown[]) : []
   if (typeof afterMs !== 'number' || typeof untilMs !== 'number') return []
   return [{ afterMs, untilMs, isOpen: isOpen === true }]
@@ -86,7 +86,7 @@ export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefi
   const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs] =
     decodeList(bytes)
   const isKnown =
-    isWhen(when) &&
+    isScheduleSpec(when) &&
     missedChoices.includes(missed as MissedRunPolicy) &&
     input instanceof Uint8Array &&
     [attempts, backoffMs, priority].every((count) => Number.isSafeInteger(count)) &&
@@ -108,7 +108,7 @@ export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefi
   }
 }
 
-function isWhen(value: unknown): value is ScheduleSpec {
+function isScheduleSpec(value: unknown): value is ScheduleSpec {
   if (typeof value !== 'object' || value === null) return false
   const { cron, timeZone, everyMs, atMs } = value as Readonly<Record<string, unknown>>
   return (

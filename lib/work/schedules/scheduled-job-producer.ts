@@ -4,7 +4,7 @@ import type { Report } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
 import { requireCapability } from '../../queue/capabilities.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
-import { dueTimes, isAhead, type ClockReading } from './due-times.js'
+import { getDueRuns, isProgressAhead, type ClockReading } from './due-times.js'
 import type { MissingConsumerCheck } from '../jobs/missing-consumer-check.js'
 import { encodeJob, encodeOutcome } from '../jobs/job.js'
 import { keyedToken } from '../jobs/token.js'
@@ -30,15 +30,15 @@ export class ScheduledJobProducer {
   readonly #port: PeerPort
   readonly #engine: Engine
   readonly #store: ScheduleStore
-  readonly #durableCheck: MissingConsumerCheck | undefined
+  readonly #missingConsumerCheck: MissingConsumerCheck | undefined
   /** The job names that have running jobs, and when they were requested, as Unix time in milliseconds. */
-  #runningCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
+  #runningNamesCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
   constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: MissingConsumerCheck) {
     this.#port = port
     this.#engine = engine
     this.#store = store
-    this.#durableCheck = durableCheck
+    this.#missingConsumerCheck = durableCheck
   }
 
   /**
@@ -49,32 +49,33 @@ export class ScheduledJobProducer {
       id,
       name,
       revision,
-      parts: { missed, overlap, expiresAfterMs = Infinity, input },
+      decodedDefinition: { missed, overlap, expiresAfterMs = Infinity, input },
       timetable,
     } = schedule
     if (schedule.isPaused) return false
-    if (isAhead(schedule, reading.nowMs)) this.#port.reporter.report(createClockWarning(schedule, reading.nowMs))
+    if (isProgressAhead(schedule, reading.nowMs))
+      this.#port.reporter.report(createClockWarning(schedule, reading.nowMs))
     const fitting = Math.max(1, Math.min(maxBatchJobs, Math.floor(maxBatchBytes / (input.length + 1))))
     const limit = overlap === 'skip' ? undefined : fitting
-    const due = dueTimes(timetable, schedule, reading, { missed, sinceMs: reading.nowMs - expiresAfterMs + 1, limit })
+    const due = getDueRuns(timetable, schedule, reading, { missed, sinceMs: reading.nowMs - expiresAfterMs + 1, limit })
     if (due === undefined) return false
     if (expiresAfterMs !== Infinity) await this.#removeExpired(schedule, expiresAfterMs, reading.nowMs)
     const times = (await this.findOverlappingJob(schedule)) === undefined ? due.times : []
     const jobs = times.map((at) => {
       const key = getRunKey(schedule, at)
-      return this.job(schedule, keyedToken(name, key), key, at)
+      return this.createJob(schedule, keyedToken(name, key), key, at)
     })
     const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
     // There is no need to retry after a conflict, because the peer that wrote first has enqueued these jobs.
     await this.#store.write(id, revision, { ...schedule, ...due.progress, ...last }, jobs)
-    if (jobs[0] !== undefined) this.#durableCheck?.enqueued(name, jobs[0].token)
+    if (jobs[0] !== undefined) this.#missingConsumerCheck?.handleEnqueue(name, jobs[0].token)
     return true
   }
 
   /**
    * If the schedule doesn't allow overlap and its last job is still waiting or running, resolves to that job's token.
    */
-  async findOverlappingJob({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
+  async findOverlappingJob({ token, decodedDefinition: { overlap } }: Schedule): Promise<string | undefined> {
     return overlap === 'skip' && token !== undefined && (await isUnfinished(this.#engine, token)) ? token : undefined
   }
 
@@ -113,18 +114,23 @@ export class ScheduledJobProducer {
 
   #getRunningNames(sinceMs: number): Promise<ReadonlySet<string>> {
     const atMs = this.#port.clock.wall()
-    const known = this.#runningCache
+    const known = this.#runningNamesCache
     if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningCacheMs) return known.names
     const names = this.#engine
       .depths()
       .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
-    this.#runningCache = { atMs, names }
+    this.#runningNamesCache = { atMs, names }
     return names
   }
 
   /** @param atMs the time that the job is scheduled for */
-  job({ name: service, parts }: Schedule, token: string, key: string | undefined, atMs: number): NewJob {
-    const { job: settings, priority, form, input: bytes, expiresAfterMs = Infinity } = parts
+  createJob(
+    { name: service, decodedDefinition }: Schedule,
+    token: string,
+    key: string | undefined,
+    atMs: number,
+  ): NewJob {
+    const { job: settings, priority, form, input: bytes, expiresAfterMs = Infinity } = decodedDefinition
     const { name: from, clock } = this.#port
     const input = { form, bytes, blob: undefined }
     const times = { expiresAt: atMs + expiresAfterMs, enqueuedAt: clock.wall() }

@@ -10,12 +10,12 @@ import {
 } from '../../common/time/timetable.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
-import { type ClockReading, nextTime, skipUntilNow, type ScheduleProgress, ScheduleClock } from './due-times.js'
+import { type ClockReading, getNextRunTime, skipUntilNow, type ScheduleProgress, ScheduleClock } from './due-times.js'
 import type { MissingConsumerCheck } from '../jobs/missing-consumer-check.js'
 import { ScheduledJobProducer } from './scheduled-job-producer.js'
 import { decodeOutcome, jobError } from '../jobs/job.js'
 import { newToken } from '../jobs/token.js'
-import { encodeName, maxNameBytes, scheduleSettings } from '../options.js'
+import { encodeName, maxNameBytes, parseScheduleOptions } from '../options.js'
 import { encodePayload, getPayloadForm } from '../wire/payload.js'
 import { findIdentity, type QueueIdentity } from '../queues/queue-identity.js'
 import { encodeDefinition, maxScheduledInputBytes, type ScheduleRecord } from './schedule.js'
@@ -39,7 +39,7 @@ export interface SchedulerDeps {
   readonly port: PeerPort
   readonly engine: Engine
   readonly identity?: QueueIdentity
-  readonly durableCheck?: MissingConsumerCheck
+  readonly missingConsumerCheck?: MissingConsumerCheck
 }
 
 /** A period in which a schedule has no runs due, as Unix time in milliseconds. */
@@ -48,7 +48,7 @@ interface IdlePeriod {
   readonly untilMs: number
 }
 
-interface Change {
+interface ScheduleChange {
   readonly record: ScheduleRecord
   readonly jobs?: readonly NewJob[]
 }
@@ -71,28 +71,28 @@ export class Scheduler {
    * `#updateAt` is when to next poll for other peers' changes, and `#wakeAt` is when the timer fires. Both are on the
    * monotonic clock.
    */
-  #updateAt = 0
+  #nextPollAt = 0
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
   #isRunning = false
   /** The most recent round of checking schedules. Rounds run one at a time. */
-  #round: Promise<void> = Promise.resolve()
+  #lastRound: Promise<void> = Promise.resolve()
 
   constructor(deps: SchedulerDeps) {
     this.#deps = deps
     this.#slices = new ClockedSlices(deps.port.clock, maxConcurrentSchedules)
     this.#store = new ScheduleStore(deps.engine, this.#slices)
-    this.#producer = new ScheduledJobProducer(deps.port, deps.engine, this.#store, deps.durableCheck)
+    this.#producer = new ScheduledJobProducer(deps.port, deps.engine, this.#store, deps.missingConsumerCheck)
     this.#clock = new ScheduleClock(deps.port.clock)
   }
 
   start(): void {
     if (this.#isRunning || this.#deps.engine.records === undefined) return
     this.#isRunning = true
-    this.#updateAt = -Infinity
+    this.#nextPollAt = -Infinity
     this.#clock.interrupt()
     this.#clock.read()
-    this.#wake()
+    this.#startRound()
   }
 
   stop(): void {
@@ -107,7 +107,7 @@ export class Scheduler {
     const { engine } = this.#deps
     encodeName('name', name, 'ERR_KEY')
     requireCapability(engine, 'records', 'a schedule')
-    return this.define(name, times, value, scheduleSettings(options, engine.maxPriority))
+    return this.define(name, times, value, parseScheduleOptions(options, engine.maxPriority))
   }
 
   /** Stores a schedule, unless an identical one already exists. */
@@ -118,7 +118,7 @@ export class Scheduler {
     const when = await parseSchedule(times, timeZone, this.#deps.port.clock.wall())
     const timetable = await createTimetable(when)
     const definition = encodeDefinition({ ...rules, when, form, input })
-    await this.#change(id, (known, { nowMs }) => {
+    await this.#updateSchedule(id, (known, { nowMs }) => {
       if (known !== undefined && known.name !== name) {
         throw invalidArgument(
           'id',
@@ -145,7 +145,7 @@ export class Scheduler {
   async set(id: string, { isPaused }: { readonly isPaused: boolean }): Promise<boolean> {
     return (
       isValidId(id) &&
-      this.#change(id, (known, { nowMs }) => {
+      this.#updateSchedule(id, (known, { nowMs }) => {
         if (known === undefined || known.isPaused === isPaused) return undefined
         // Runs that came due during the pause are skipped rather than treated as missed.
         return { record: { ...known, ...(!isPaused && skipUntilNow(known, nowMs)), isPaused } }
@@ -161,10 +161,13 @@ export class Scheduler {
     if (!isValidId(id)) return undefined
     const own = newToken(this.#deps.port.clock.wall(), this.#deps.engine.random)
     let token: string | undefined
-    await this.#change(id, async (known, { nowMs }) => {
+    await this.#updateSchedule(id, async (known, { nowMs }) => {
       token = known && ((await this.#producer.findOverlappingJob(known)) ?? own)
       if (known === undefined || token !== own) return undefined
-      return { record: { ...known, token, issuedAt: nowMs }, jobs: [this.#producer.job(known, own, undefined, nowMs)] }
+      return {
+        record: { ...known, token, issuedAt: nowMs },
+        jobs: [this.#producer.createJob(known, own, undefined, nowMs)],
+      }
     })
     return token
   }
@@ -182,7 +185,7 @@ export class Scheduler {
     const {
       id,
       name,
-      parts: { when, missed, overlap, expiresAfterMs },
+      decodedDefinition: { when, missed, overlap, expiresAfterMs },
       timetable,
       isPaused,
       token,
@@ -198,7 +201,7 @@ export class Scheduler {
       overlap,
       expiresAfter: expiresAfterMs,
       isPaused,
-      nextAt: isPaused ? undefined : nextTime(timetable, schedule, clock.wall()),
+      nextAt: isPaused ? undefined : getNextRunTime(timetable, schedule, clock.wall()),
       lastAt: token === undefined ? undefined : schedule.issuedAt,
       lastToken: token,
       lastOutcome: outcome && (outcome.isDone ? 'done' : 'failed'),
@@ -212,9 +215,12 @@ export class Scheduler {
    * @param change returns the update, or undefined to leave the schedule unchanged
    * @returns whether the schedule already existed
    */
-  async #change(
+  async #updateSchedule(
     id: string,
-    change: (known: Schedule | undefined, reading: ClockReading) => Promise<Change | undefined> | Change | undefined,
+    change: (
+      known: Schedule | undefined,
+      reading: ClockReading,
+    ) => Promise<ScheduleChange | undefined> | ScheduleChange | undefined,
   ): Promise<boolean> {
     for (;;) {
       const known = await this.#store.read(id)
@@ -229,7 +235,7 @@ export class Scheduler {
         if (this.#localSchedules.has(id)) this.#localSchedules.set(id, stored)
         // A scheduled time in the past is handled immediately.
         const next = stored.timetable.next(Math.min(stored.lastMs, reading.nowMs)) ?? Infinity
-        this.#wakeIn(next - this.#deps.port.clock.wall())
+        this.#scheduleRound(next - this.#deps.port.clock.wall())
       }
       return known !== undefined
     }
@@ -238,28 +244,28 @@ export class Scheduler {
   // ---- Rounds
 
   /** Schedules a round to start within `ms`, plus jitter. */
-  #wakeIn(ms: number): void {
+  #scheduleRound(ms: number): void {
     const { clock, random } = this.#deps.port
     const waitMs = Math.max(0, Math.min(ms, pollIntervalMs))
     if (!this.#isRunning || clock.now() + waitMs >= this.#wakeAt) return
     this.#wakeAt = clock.now() + waitMs
     this.#cancelTimer?.()
-    this.#cancelTimer = clock.after(waitMs + random.unit() * jitterMs, () => this.#wake())
+    this.#cancelTimer = clock.after(waitMs + random.unit() * jitterMs, () => this.#startRound())
   }
 
-  #wake(): void {
+  #startRound(): void {
     this.#wakeAt = Infinity
-    this.#round = this.#round.then(() => this.#run())
+    this.#lastRound = this.#lastRound.then(() => this.#runRound())
   }
 
   /**
    * Runs one round: polls for changes if necessary, enqueues the due jobs and schedules the next round. Never rejects.
    */
-  async #run(): Promise<void> {
+  async #runRound(): Promise<void> {
     const { clock } = this.#deps.port
-    if (this.#isRunning && clock.now() >= this.#updateAt) {
-      this.#updateAt = clock.now() + pollIntervalMs
-      await this.#update().catch((error: unknown) => log('schedules: %O', error))
+    if (this.#isRunning && clock.now() >= this.#nextPollAt) {
+      this.#nextPollAt = clock.now() + pollIntervalMs
+      await this.#pollForChanges().catch((error: unknown) => log('schedules: %O', error))
     }
     if (!this.#isRunning) return
     const startedAt = clock.now()
@@ -272,7 +278,7 @@ export class Scheduler {
       else due.push(schedule.id)
     }
     for (const atMs of await this.#slices.map(due, (id) => this.#enqueueDue(id))) nextMs = Math.min(nextMs, atMs)
-    this.#wakeIn(Math.min(startedAt + nextMs - nowMs, this.#updateAt) - clock.now())
+    this.#scheduleRound(Math.min(startedAt + nextMs - nowMs, this.#nextPollAt) - clock.now())
   }
 
   /** Enqueues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */
@@ -293,12 +299,13 @@ export class Scheduler {
     }
   }
 
-  async #update(): Promise<void> {
+  async #pollForChanges(): Promise<void> {
     const { identity } = this.#deps
     const { ids, records } = await this.#store.update()
     if (identity === undefined) return
     const found = findIdentity(records)
-    if (this.#knownQueueIdentity !== undefined && found !== this.#knownQueueIdentity) await this.#restore()
+    if (this.#knownQueueIdentity !== undefined && found !== this.#knownQueueIdentity)
+      await this.#restoreLocalSchedules()
     else this.#refreshLocalSchedules(ids ?? this.#localSchedules.keys(), new Set(records.map(({ name }) => name)))
     this.#knownQueueIdentity = await identity.update(found)
   }
@@ -314,7 +321,7 @@ export class Scheduler {
   }
 
   /** Stores this process's schedules again after the queue has lost its data. */
-  async #restore(): Promise<void> {
+  async #restoreLocalSchedules(): Promise<void> {
     this.#store.resetChangeCursor()
     const cause =
       `the queue has lost its data. This process is redefining its ${this.#localSchedules.size} ` +
@@ -337,7 +344,7 @@ export class Scheduler {
   }
 }
 
-type Settings = ReturnType<typeof scheduleSettings>
+type Settings = ReturnType<typeof parseScheduleOptions>
 
 /**
  * Returns the progress for a new definition. It starts now or, if its final run is in the past, just before that run,
@@ -349,7 +356,8 @@ function initialProgress(
   timetable: Timetable,
   nowMs: number,
 ): ScheduleProgress {
-  if (known !== undefined && formatWhen(known.parts.when) === formatWhen(when)) return skipUntilNow(known, nowMs)
+  if (known !== undefined && formatWhen(known.decodedDefinition.when) === formatWhen(when))
+    return skipUntilNow(known, nowMs)
   const last = timetable.next(nowMs) === undefined ? timetable.previous(nowMs + 1) : undefined
   if (last !== undefined) return { lastMs: last - 1, gaps: [] }
   return skipUntilNow('atMs' in when ? undefined : known, nowMs)

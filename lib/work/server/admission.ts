@@ -1,5 +1,5 @@
 /** The result of {@link AdmissionQueue.admit}. */
-export type Admission = 'run' | 'wait' | 'full'
+export type AdmissionDecision = 'run' | 'wait' | 'full'
 
 /** Weight of the latest duration in the moving average. */
 const smoothingFactor = 0.1
@@ -17,9 +17,9 @@ export class AdmissionQueue<T> {
   running = 0
   readonly #queue = new Set<T>()
   /** The queued items that take priority over the others. */
-  readonly #urgent = new Set<T>()
-  #wasUrgent = false
-  #meanMs = 0
+  readonly #urgentItems = new Set<T>()
+  #lastSlotWasUrgent = false
+  #meanDurationMs = 0
 
   constructor(concurrency: number, maxQueue: number) {
     this.concurrency = concurrency
@@ -39,7 +39,7 @@ export class AdmissionQueue<T> {
    *
    * @param mayWait false if the queued inputs of all services exceed `maxHeldBytes`
    */
-  admit(item: T, mayWait = true): Admission {
+  admit(item: T, mayWait = true): AdmissionDecision {
     return this.hasRoom(mayWait) ? this.enter(item) : 'full'
   }
 
@@ -52,13 +52,13 @@ export class AdmissionQueue<T> {
    *
    * @param isUrgent if true, the item skips ahead, because urgent items get every second slot that becomes free
    */
-  enter(item: T, isUrgent = false): Exclude<Admission, 'full'> {
+  enter(item: T, isUrgent = false): Exclude<AdmissionDecision, 'full'> {
     if (this.running < this.concurrency) {
       this.running++
       return 'run'
     }
     this.#queue.add(item)
-    if (isUrgent) this.#urgent.add(item)
+    if (isUrgent) this.#urgentItems.add(item)
     return 'wait'
   }
 
@@ -68,23 +68,23 @@ export class AdmissionQueue<T> {
    * @param tookMs how long the finished item ran, or undefined to leave the average duration unchanged
    */
   release(tookMs: number | undefined): T | undefined {
-    if (tookMs !== undefined) this.#meanMs += (tookMs - this.#meanMs) * smoothingFactor
-    this.#wasUrgent = this.#urgent.size > 0 && !this.#wasUrgent
+    if (tookMs !== undefined) this.#meanDurationMs += (tookMs - this.#meanDurationMs) * smoothingFactor
+    this.#lastSlotWasUrgent = this.#urgentItems.size > 0 && !this.#lastSlotWasUrgent
     if (this.#queue.size === 0) return void this.running--
-    const [next] = this.#wasUrgent ? this.#urgent : this.#queue
+    const [next] = this.#lastSlotWasUrgent ? this.#urgentItems : this.#queue
     this.leave(next as T)
     return next
   }
 
   /** Removes an item from the queue. Returns false if it wasn't queued. */
   leave(item: T): boolean {
-    if (this.#urgent.size > 0) this.#urgent.delete(item)
+    if (this.#urgentItems.size > 0) this.#urgentItems.delete(item)
     return this.#queue.delete(item)
   }
 
   /** The estimated time until a slot or a place in the queue becomes free, from 1 to 10,000 ms. */
   get retryAfterMs(): number {
-    const ms = (this.#meanMs * (this.#queue.size + 1)) / this.concurrency
+    const ms = (this.#meanDurationMs * (this.#queue.size + 1)) / this.concurrency
     return Math.min(Math.max(1, Math.ceil(ms)), 10_000)
   }
 }

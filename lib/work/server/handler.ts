@@ -13,24 +13,24 @@ export interface HandlerContext {
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
 }
 
-const storage = new AsyncLocalStorage<HandlerContext>()
+const handlerStorage = new AsyncLocalStorage<HandlerContext>()
 
 /** Returns the current handler's context, or undefined outside a handler or after the handler has finished. */
 export function currentHandler(): HandlerContext | undefined {
-  const context = storage.getStore()
+  const context = handlerStorage.getStore()
   return context?.isFinished === false ? context : undefined
 }
 
 /** Runs a handler, or a part of it, in its context. */
 export function runHandler<R>(context: HandlerContext, run: () => R): R {
-  return storage.run(context, run)
+  return handlerStorage.run(context, run)
 }
 
-const noHandler: HandlerContext = { dueAt: Infinity, isFinished: true, nestedCalls: undefined }
+const noHandlerContext: HandlerContext = { dueAt: Infinity, isFinished: true, nestedCalls: undefined }
 
 /** Runs code outside the current handler's context, so that its calls aren't nested in that handler. */
 export function outsideHandler<R>(run: () => R): R {
-  return currentHandler() === undefined ? run() : storage.run(noHandler, run)
+  return currentHandler() === undefined ? run() : handlerStorage.run(noHandlerContext, run)
 }
 
 /**

@@ -55,7 +55,7 @@ export class IdempotencyCache<C> {
     this.#evict()
   }
 
-  succeeded(key: string, call: C, result: Uint8Array, form: PayloadForm, now: number): void {
+  storeResult(key: string, call: C, result: Uint8Array, form: PayloadForm, now: number): void {
     const cached = this.#calls.get(key)
     if (cached?.running !== call) return
     this.#calls.delete(key)
@@ -65,7 +65,7 @@ export class IdempotencyCache<C> {
     this.#evict()
   }
 
-  failed(key: string, call: C): void {
+  removeIfRunning(key: string, call: C): void {
     if (this.#calls.get(key)?.running === call) this.#calls.delete(key)
   }
 

@@ -1,12 +1,12 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { CallFlag, type CallHead, defaultTimeoutMarker } from '../wire/call-message.js'
-import type { Timed } from '../../common/time/deadlines.js'
+import type { DeadlineItem } from '../../common/time/deadlines.js'
 import type { HandlerContext } from './handler.js'
 import { type PayloadForm, getPayloadForm } from '../wire/payload.js'
 import { FragmentReceiver } from '../wire/fragments.js'
 import type { Indexed } from './unordered-list.js'
-import type { Gate } from './start-queue.js'
+import type { StartGate } from './start-queue.js'
 import type { Service } from './service.js'
 import type { PeerSession } from '../wire/session.js'
 import type { ServeTrace } from '../tracing.js'
@@ -59,7 +59,7 @@ interface QueuedChunk {
 }
 
 /** A call received by this peer, from its arrival until no caller is waiting for its outcome. */
-export class IncomingCall implements Timed, HandlerContext, Indexed {
+export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   readonly service: LocalService
   readonly session: CallerSession
   readonly serial: number
@@ -74,8 +74,8 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   dueAt: number
   /** Whether the call is a push without an explicit timeout, whose deadline is set when the handler starts. */
   readonly hasDefaultDeadline: boolean
-  previousTimed: Timed | undefined
-  nextTimed: Timed | undefined
+  previousTimed: DeadlineItem | undefined
+  nextTimed: DeadlineItem | undefined
   index = -1
   /**
    * The buffer that contains the encoded input, starting at `inputAt`. An offset is cheaper than a view. Undefined once
@@ -94,7 +94,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
    */
   state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
   /** Delays a push's handler until its accept message has been sent. */
-  gate: Gate | undefined
+  gate: StartGate | undefined
   /** Whether the caller is still waiting for messages about this call. */
   isAwaited = true
   /** Whether the call has ended. Its handler may still be running. */
@@ -107,7 +107,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   hasSource = false
   isFinished = false
   /** The number of values sent to the caller or, for a non-streaming call, the number emitted. */
-  chunks = 0
+  chunkCount = 0
   /** `startedAt` is when the handler started, on the peer's monotonic clock, and `tookMs` is how long it ran. */
   startedAt = 0
   tookMs = 0
@@ -123,11 +123,11 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   #controller: AbortController | undefined
   #abortReason: unknown
   #credit = creditBytes
-  #unread = 0
+  #unreadValues = 0
   readonly #queue: QueuedChunk[] = []
   #queuedBytes = 0
   /** The chunk that is currently being sent in fragments. */
-  #sending: QueuedChunk | undefined
+  #sendingChunk: QueuedChunk | undefined
   #onFlushed: (() => void) | undefined
 
   constructor(
@@ -169,7 +169,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   }
 
   /** The deadline as Unix time. */
-  get deadlineWall(): number | undefined {
+  get unixDeadline(): number | undefined {
     return this.dueAt === Infinity ? undefined : Math.round(this.#deps.toUnixTime(this.dueAt))
   }
 
@@ -195,9 +195,9 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
 
   /** Unblocks all pending `emit` calls, because no more chunks will be sent to the caller. */
   discardChunks(): void {
-    this.#sending?.sent()
+    this.#sendingChunk?.sent()
     for (const { sent } of this.#queue.splice(0)) sent()
-    this.#sending = this.#onFlushed = undefined
+    this.#sendingChunk = this.#onFlushed = undefined
     this.#queuedBytes = 0
   }
 
@@ -207,11 +207,11 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     if (!this.isAwaited) this.#deps.onUnreadValue(this)
     if (!this.isStream) {
       this.lastChunk = chunk
-      return ++this.chunks % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
+      return ++this.chunkCount % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
     }
     if (!this.isAwaited) {
       // A handler may finish without its caller, but one that emits forever must not keep its slot.
-      if (++this.#unread <= maxUnreadValues) return
+      if (++this.#unreadValues <= maxUnreadValues) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
     const form = getPayloadForm(chunk)
@@ -238,27 +238,27 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
 
   /** Calls `run` once all chunks have been sent. It is never called if the call is aborted first. */
   whenFlushed(run: () => void): void {
-    if (this.#queue.length === 0 && this.#sending === undefined) run()
+    if (this.#queue.length === 0 && this.#sendingChunk === undefined) run()
     else this.#onFlushed = run
   }
 
   #sendQueuedChunks(): void {
-    while (this.#sending === undefined && this.#credit > 0) {
+    while (this.#sendingChunk === undefined && this.#credit > 0) {
       const next = this.#queue.shift()
       if (next === undefined) break
       this.#queuedBytes -= next.bytes.length
       this.#credit -= chunkCost(next.bytes.length)
-      this.#sending = next
+      this.#sendingChunk = next
       let isSynchronous = true
       this.#deps.sendChunk(this, next.bytes, next.form, () => {
-        this.#sending = undefined
+        this.#sendingChunk = undefined
         next.sent()
         // A small chunk is sent synchronously, in which case the loop is still running.
         if (!isSynchronous) this.#sendQueuedChunks()
       })
       isSynchronous = false
     }
-    if (this.#queue.length > 0 || this.#sending !== undefined) return
+    if (this.#queue.length > 0 || this.#sendingChunk !== undefined) return
     const run = this.#onFlushed
     this.#onFlushed = undefined
     run?.()
@@ -278,7 +278,7 @@ export class ServedCall implements Call {
   }
 
   get deadline(): number | undefined {
-    return this.#call.deadlineWall
+    return this.#call.unixDeadline
   }
 
   get signal(): AbortSignal {

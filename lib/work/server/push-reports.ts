@@ -16,17 +16,17 @@ export class PushFailureReporter {
   }
 
   /** Reports a push that a deadline or a shutdown ended, either before or while its handler ran. */
-  lost({ service, session, hasStarted }: IncomingCall, { code, message }: TelepathineError): void {
+  reportLost({ service, session, hasStarted }: IncomingCall, { code, message }: TelepathineError): void {
     if (!hasStarted) this.#counts.dropped++
     const outcome = hasStarted ? 'aborted in its handler' : 'dropped before it ran'
     const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${outcome}: ${message}`
     const fix = code === 'ERR_TIMEOUT' ? 'raise its timeout' : shutdownRemedy(this.#port)
     const remedy = `${fix}, or use enqueue()`
     const subject = `${service.name} ${hasStarted ? 'aborted' : 'dropped'}`
-    this.#port.reporter.report({ code, subject, cause, remedy, reportLostMessages: 'pushes' })
+    this.#port.reporter.report({ code, subject, cause, remedy, lossKind: 'pushes' })
   }
 
-  threw({ service, session, signal }: IncomingCall, thrown: unknown): void {
+  reportHandlerError({ service, session, signal }: IncomingCall, thrown: unknown): void {
     // `lost` has already reported an aborted push.
     if (signal.aborted) return
     const name = JSON.stringify(service.name)
@@ -34,7 +34,7 @@ export class PushFailureReporter {
     const fix = isInvalid ? 'fix the sender' : 'catch errors in the handler'
     this.#port.reporter.report({
       code: isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER',
-      reportLostMessages: 'pushes',
+      lossKind: 'pushes',
       // Don't print a process warning, because the error came from the application's own code.
       isHandled: true,
       subject: service.name,

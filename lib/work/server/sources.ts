@@ -12,7 +12,7 @@ const closeTimeoutMs = 1_000
 const pendingReadTimeoutMs = 50
 
 /** A common interface for the generators, streams and async iterables that a handler can return. */
-export interface Source {
+export interface ValueSource {
   /** Whether the source is a Node.js or web stream, whose chunks are parts of a single result. */
   readonly isReadable: boolean
   next(): ReadResult | Promise<ReadResult>
@@ -33,7 +33,7 @@ interface ReadResult {
 }
 
 /** Wraps a handler's return value as a source, or returns undefined if it is a plain value. */
-export function toSource(value: unknown): Source | undefined {
+export function toValueSource(value: unknown): ValueSource | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which may never finish.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
@@ -61,7 +61,7 @@ function isReadable(value: Partial<Readable>): value is Readable {
  * Emits the values from a source, and resolves to its return value. Rejects as soon as the call is aborted, even in the
  * middle of a read.
  */
-export async function emitSource(call: SourceSink, source: Source, timers: Timers): Promise<unknown> {
+export async function emitSource(call: SourceSink, source: ValueSource, timers: Timers): Promise<unknown> {
   const { signal } = call
   let read: Promise<ReadResult> | undefined
   let endRead: ((reason: unknown) => void) | undefined

@@ -11,16 +11,16 @@ const smoothingFactor = 0.2
 export class StatusChangeDetector {
   /** The largest change since the last advertisement, as a multiple of the average change. */
   largestChange = 0
-  #last: unknown
+  #lastStatus: unknown
   #averageChange: number | undefined
 
   /** Records a status. Call it at regular intervals, and do not mutate the status afterwards. */
   record(status: unknown): void {
-    const change = this.#averageChange === undefined ? 0 : distance(status, this.#last)
+    const change = this.#averageChange === undefined ? 0 : distance(status, this.#lastStatus)
     const average = this.#averageChange ?? 0
     if (change > 0) this.largestChange = Math.max(this.largestChange, change / average)
     this.#averageChange = average + smoothingFactor * (change - average)
-    this.#last = status
+    this.#lastStatus = status
   }
 }
 

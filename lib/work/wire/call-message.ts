@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { messageHeadBytes, MessageKind, newMessage, readU32, writeU32 } from './frame.js'
+import { messageHeadBytes, MessageKind, allocateMessage, readU32, writeU32 } from './frame.js'
 
 /**
  * The format of the message that starts a call:
@@ -19,17 +19,17 @@ export const callFormShift = 5
 /** Maximum size of an encoded trace context, in bytes; see `encodeTrace`. */
 export const maxTraceBytes = 537
 
-const fixedBytes = 7
+const fixedHeaderBytes = 7
 /**
  * The longest timeout that can be sent, about 49 days. A longer one is sent as unlimited, and the caller cancels the
  * call at its deadline.
  */
-const maxBudgetMs = 2 ** 32 - 2
+const maxWireTimeoutMs = 2 ** 32 - 2
 /**
  * The `budgetMs` value for a push without an explicit timeout. Older releases read it as 49 days, so they don't drop
  * the push either.
  */
-export const defaultTimeoutMarker = maxBudgetMs + 1
+export const defaultTimeoutMarker = maxWireTimeoutMs + 1
 
 /** A call message without its input. */
 export interface CallHead {
@@ -49,7 +49,7 @@ export interface CallHead {
  * Creates a call message, which {@link writeAttemptFields} must complete. `input` is copied into the message. Pass
  * undefined if it is sent in fragments.
  */
-export function callMessage(
+export function createCallMessage(
   flags: number,
   service: Uint8Array,
   key: Uint8Array | undefined,
@@ -59,7 +59,11 @@ export function callMessage(
   const keyBytes = key === undefined ? 0 : 1 + key.length
   const traceBytes = trace === undefined ? 0 : 2 + trace.length
   const inputBytes = input?.length ?? 0
-  const message = newMessage(MessageKind.call, 0, fixedBytes + service.length + keyBytes + traceBytes + inputBytes)
+  const message = allocateMessage(
+    MessageKind.call,
+    0,
+    fixedHeaderBytes + service.length + keyBytes + traceBytes + inputBytes,
+  )
   message[messageHeadBytes] = flags
   let at = messageHeadBytes + 6
   message[at++] = service.length
@@ -89,16 +93,16 @@ export function writeAttemptFields(
   writeU32(message, 4, serial)
   message[messageHeadBytes + 1] = Math.min(attempt, 255)
   if (budgetMs === 'default') writeU32(message, messageHeadBytes + 2, defaultTimeoutMarker)
-  else writeU32(message, messageHeadBytes + 2, budgetMs > maxBudgetMs ? 0 : Math.max(1, budgetMs))
+  else writeU32(message, messageHeadBytes + 2, budgetMs > maxWireTimeoutMs ? 0 : Math.max(1, budgetMs))
 }
 
 /** Parses the call message between `at` and `end`. Returns undefined if it is malformed. */
 export function readCall(frame: Buffer, at: number, end: number): CallHead | undefined {
-  if (end - at < fixedBytes) return undefined
+  if (end - at < fixedHeaderBytes) return undefined
   const flags = frame[at]!
   const attempt = frame[at + 1]!
   const budgetMs = readU32(frame, at + 2)
-  const serviceAt = at + fixedBytes
+  const serviceAt = at + fixedHeaderBytes
   const serviceEnd = serviceAt + frame[at + 6]!
   if (serviceEnd > end || serviceEnd === serviceAt) return undefined
   const service = readService(frame, serviceAt, serviceEnd)

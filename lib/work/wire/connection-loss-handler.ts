@@ -1,7 +1,7 @@
 import type { LinkDown } from '../../net/transport.js'
 import type { RPCClient, WorkerLoss } from '../client/client.js'
 import type { IncomingCall } from '../server/incoming.js'
-import { incarnation32, MessageKind, serialsMessages } from './frame.js'
+import { toWireIncarnation, MessageKind, createSerialListMessages } from './frame.js'
 import type { OutgoingCall } from '../client/outgoing.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { PeerSession, PeerSessions } from './session.js'
@@ -25,7 +25,7 @@ export class ConnectionLossHandler {
   /**
    * Sessions with peers that have left but whose results may still arrive, each with a function that cancels its timer.
    */
-  readonly #leaving = new Map<Session, () => void>()
+  readonly #leavingSessions = new Map<Session, () => void>()
   /**
    * Monitors for dead or unreachable peers that may still be running, by peer name. There is at most one per session.
    */
@@ -56,8 +56,8 @@ export class ConnectionLossHandler {
   }
 
   stop(): void {
-    for (const cancelTimer of this.#leaving.values()) cancelTimer()
-    this.#leaving.clear()
+    for (const cancelTimer of this.#leavingSessions.values()) cancelTimer()
+    this.#leavingSessions.clear()
     for (const peer of this.#monitors.keys()) this.#stopMonitoring(peer)
     this.#endedIncarnations.clear()
   }
@@ -94,14 +94,14 @@ export class ConnectionLossHandler {
       // An idle session sends no empty frame, because the other peer may have no dispatcher and would reject it.
       ping: () => !session.isIdle && session.scheduleFrame(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
-      lost: () => {
+      onLost: () => {
         this.#stopMonitoring(peer)
         if (port.isConnected(peer)) return
         if (!this.#isLive(peer)) return this.#endSession(session)
         // Only calls that were sent are lost. Unsent calls wait for a connection attempt, and go to another worker if
         // it fails.
-        this.#server.callerLost(session)
-        this.#client.workerLost(session, 'sent')
+        this.#server.handleCallerLost(session)
+        this.#client.handleWorkerLost(session, 'sent')
       },
     })
     this.#monitors.set(peer, monitor)
@@ -129,9 +129,9 @@ export class ConnectionLossHandler {
     for (const call of session.outgoing.values()) call.mayHaveBeenSent = true
     const wasConnected = session.isConnected
     session.isConnected = true
-    if (wasConnected) this.#connectionLost(session)
-    if (session.isInterrupted) this.#reconnected(session)
-    session.drained()
+    if (wasConnected) this.#handleConnectionLost(session)
+    if (session.isInterrupted) this.#handleReconnect(session)
+    session.handleDrain()
   }
 
   linkDown(peer: string, how: LinkDown): void {
@@ -140,10 +140,10 @@ export class ConnectionLossHandler {
     if (session === undefined) return
     session.isConnected = false
     if (this.#endIfLeaving(session)) return
-    if (how === 'refused') this.#peerLost(session, 'unreached')
+    if (how === 'refused') this.#handlePeerLost(session, 'unreached')
     else if (how === 'unreachable') this.#handleUnreachable(session)
     else {
-      this.#connectionLost(session)
+      this.#handleConnectionLost(session)
       if (!session.isIdle) session.scheduleFrame()
     }
     if (session.isIdle) this.#stopMonitoring(peer)
@@ -159,8 +159,8 @@ export class ConnectionLossHandler {
     const hasStartedCalls =
       session.outgoing.values().some(({ mayHaveBeenSent }) => mayHaveBeenSent) || session.incoming.size > 0
     if (hasStartedCalls || session.replayBuffer?.isEmpty === false) this.#startMonitoring(session)
-    this.#client.workerLost(session, 'unsent')
-    this.#connectionLost(session)
+    this.#client.handleWorkerLost(session, 'unsent')
+    this.#handleConnectionLost(session)
   }
 
   peerUp(peer: string): void {
@@ -168,13 +168,14 @@ export class ConnectionLossHandler {
     this.#stopMonitoring(peer)
     const session = this.#sessions.find(peer)
     if (session === undefined) return
-    this.#leaving.get(session)?.()
-    this.#leaving.delete(session)
+    this.#leavingSessions.get(session)?.()
+    this.#leavingSessions.delete(session)
     const incarnation = this.#memberIncarnation(peer)
     // A frame can reveal a new incarnation before the membership protocol does.
-    if (incarnation !== undefined && incarnation !== session.previousIncarnation) this.isCurrent(session, incarnation)
+    if (incarnation !== undefined && incarnation !== session.previousIncarnation)
+      this.acceptIncarnation(session, incarnation)
     // The other peer may have declared this peer dead too, and ended the calls between them.
-    if (wasUnresponsive) this.#verify(session)
+    if (wasUnresponsive) this.#verifyCalls(session)
   }
 
   peerDown(peer: string, hasLeft: boolean): void {
@@ -186,10 +187,10 @@ export class ConnectionLossHandler {
       this.#port.drop(peer)
       this.#handleUnreachable(session)
     }
-    if (!hasLeft && this.#monitors.has(peer)) return this.#client.workerUnresponsive(session)
+    if (!hasLeft && this.#monitors.has(peer)) return this.#client.handleWorkerUnresponsive(session)
     if (!hasLeft || !session.isConnected || session.isIdle) return this.#endSession(session)
     // Keep the session open for a moment, because a peer's leave message can overtake its last results.
-    this.#leaving.set(
+    this.#leavingSessions.set(
       session,
       this.#port.clock.after(leaveTimeoutMs, () => this.#endIfLeaving(session)),
     )
@@ -199,48 +200,48 @@ export class ConnectionLossHandler {
    * Ends the session of a peer that has left, once its connection closes or times out. Returns false for other peers.
    */
   #endIfLeaving(session: Session): boolean {
-    const cancelTimer = this.#leaving.get(session)
+    const cancelTimer = this.#leavingSessions.get(session)
     if (cancelTimer === undefined) return false
     cancelTimer()
-    this.#leaving.delete(session)
+    this.#leavingSessions.delete(session)
     this.#endSession(session)
     return true
   }
 
   #endSession(session: Session): void {
     this.#stopMonitoring(session.name)
-    this.#peerLost(session, 'gone')
+    this.#handlePeerLost(session, 'gone')
     this.#sessions.removeIfIdle(session)
   }
 
   /** Called when the connection has been lost or replaced, in which case messages may have been lost too. */
-  #connectionLost(session: Session): void {
+  #handleConnectionLost(session: Session): void {
     session.isInterrupted = true
-    this.#client.connectionLost(session)
-    this.#server.connectionLost(session)
+    this.#client.handleConnectionLost(session)
+    this.#server.handleConnectionLost(session)
   }
 
   /**
    * Both sides resend their responses and list their calls, so that lost calls fail immediately and running calls
    * continue.
    */
-  #reconnected(session: Session): void {
+  #handleReconnect(session: Session): void {
     session.isInterrupted = false
-    this.#server.reconnected(session)
-    this.#client.reconnected(session)
-    this.#verify(session)
+    this.#server.handleReconnect(session)
+    this.#client.handleReconnect(session)
+    this.#verifyCalls(session)
   }
 
-  #verify(session: Session): void {
+  #verifyCalls(session: Session): void {
     const { outgoing, incoming } = session
-    for (const message of serialsMessages(MessageKind.verifyRunning, outgoing.values())) session.post(message)
-    for (const message of serialsMessages(MessageKind.verifyAwaited, incoming.values())) session.post(message)
+    for (const message of createSerialListMessages(MessageKind.verifyRunning, outgoing.values())) session.post(message)
+    for (const message of createSerialListMessages(MessageKind.verifyAwaited, incoming.values())) session.post(message)
   }
 
-  #peerLost(session: Session, loss: WorkerLoss): void {
+  #handlePeerLost(session: Session, loss: WorkerLoss): void {
     session.discard()
-    this.#server.callerLost(session)
-    this.#client.workerLost(session, loss)
+    this.#server.handleCallerLost(session)
+    this.#client.handleWorkerLost(session, loss)
   }
 
   /**
@@ -251,7 +252,7 @@ export class ConnectionLossHandler {
    * connection replaces the old one. Only the membership list can be more recent than the connection, so the most
    * recently replaced incarnation is rejected unless the membership list still has it.
    */
-  isCurrent(session: Session, incarnation: number): boolean {
+  acceptIncarnation(session: Session, incarnation: number): boolean {
     const known = session.incarnation
     if (incarnation === known) return true
     const former = session.previousIncarnation || this.#endedIncarnations.get(session.name)
@@ -260,13 +261,13 @@ export class ConnectionLossHandler {
     session.incarnation = incarnation
     if (known === 0) return true
     this.#registry.load(session.name).reset()
-    this.#peerLost(session, 'gone')
+    this.#handlePeerLost(session, 'gone')
     return true
   }
 
   #memberIncarnation(peer: string): number | undefined {
     const member = this.#port.state.view.peer(peer)
-    return member && incarnation32(member.incarnation)
+    return member && toWireIncarnation(member.incarnation)
   }
 
   /**
@@ -278,8 +279,8 @@ export class ConnectionLossHandler {
     this.#incarnation = this.#port.incarnation
     for (const session of this.#sessions.values()) {
       if (session.name === this.#port.name) continue
-      this.#connectionLost(session)
-      this.#reconnected(session)
+      this.#handleConnectionLost(session)
+      this.#handleReconnect(session)
     }
   }
 }

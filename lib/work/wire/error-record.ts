@@ -22,10 +22,10 @@ export interface ErrorRecord {
  * An extra field that is added to the error record in a reply if the schema rejected the input. A thrown value can't
  * set it.
  */
-export const invalidInputMark = { invalidInput: true } as const
+export const invalidInputMarker = { invalidInput: true } as const
 
-export function hasInvalidInputMark(decoded: unknown): boolean {
-  return (decoded as Partial<typeof invalidInputMark> | null | undefined)?.invalidInput === true
+export function hasInvalidInputMarker(decoded: unknown): boolean {
+  return (decoded as Partial<typeof invalidInputMarker> | null | undefined)?.invalidInput === true
 }
 
 /**

@@ -60,14 +60,14 @@ export class FragmentSender {
   }
 
   /** Records that the receiver has acknowledged `bytes` more bytes. */
-  acked(kind: MessageKind, serial: number, bytes: number): void {
+  handleAck(kind: MessageKind, serial: number, bytes: number): void {
     const transfer = this.#find(kind, serial)
     if (transfer === undefined) return
     const count = Math.min(bytes, transfer.sentBytes - transfer.ackedBytes)
     transfer.ackedBytes += count
     const isComplete = transfer.ackedBytes === transfer.value.length
     if (isComplete) this.#window.discard(count)
-    else this.#window.acked(count)
+    else this.#window.recordAcked(count)
     if (isComplete) {
       this.#remove(transfer)
       transfer.onSent()
@@ -131,7 +131,7 @@ export class FragmentSender {
       const offset = transfer.sentBytes
       const fragment = transfer.value.subarray(offset, offset + maxFragmentBytes)
       transfer.sentBytes += fragment.length
-      this.#window.sent(fragment.length)
+      this.#window.recordSent(fragment.length)
       this.#send(transfer.kind, transfer.serial, offset, transfer.sentBytes === transfer.value.length, fragment)
     }
   }
@@ -167,12 +167,12 @@ export class FragmentReceiver {
    * Returns the number of bytes to acknowledge now, which may be 0. The last bytes are acknowledged only once the value
    * has been assembled.
    */
-  ack(): number {
-    return this.isComplete || this.#unackedBytes < ackBytes ? 0 : this.lastAck()
+  takeAckBytes(): number {
+    return this.isComplete || this.#unackedBytes < ackBytes ? 0 : this.takeFinalAckBytes()
   }
 
   /** Returns the number of all remaining unacknowledged bytes, and marks them as acknowledged. */
-  lastAck(): number {
+  takeFinalAckBytes(): number {
     const count = this.#unackedBytes
     this.#unackedBytes = 0
     return count

@@ -15,8 +15,8 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
  */
 
 /** The first byte of a frame, which distinguishes it from gossip messages. */
-export const magic = 0x77
-const version = versions.calls[1]
+export const frameMagicByte = 0x77
+const protocolVersion = versions.calls[1]
 
 export const frameHeadBytes = 10
 export const messageHeadBytes = 8
@@ -126,22 +126,22 @@ export const rejectionBytes = 13
 const maxU32 = 2 ** 32 - 1
 
 /** Reduces an incarnation to a nonzero 32-bit number. */
-export function incarnation32(incarnation: number): number {
+export function toWireIncarnation(incarnation: number): number {
   return (incarnation % maxU32) + 1
 }
 
 /** @param receiver the receiver's incarnation, or 0 if it is unknown */
-export function frameHead(sender: number, receiver: number): Buffer {
+export function createFrameHead(sender: number, receiver: number): Buffer {
   const head = Buffer.allocUnsafe(frameHeadBytes)
-  head[0] = magic
-  head[1] = version
+  head[0] = frameMagicByte
+  head[1] = protocolVersion
   head.writeUInt32BE(sender, 2)
   head.writeUInt32BE(receiver, 6)
   return head
 }
 
 /** Allocates a message with room for `bytes` bytes of content. */
-export function newMessage(kind: MessageKind, serial: number, bytes: number): Buffer {
+export function allocateMessage(kind: MessageKind, serial: number, bytes: number): Buffer {
   const message = Buffer.allocUnsafe(messageHeadBytes + bytes)
   message[0] = kind
   message[1] = bytes >>> 16
@@ -152,41 +152,46 @@ export function newMessage(kind: MessageKind, serial: number, bytes: number): Bu
 }
 
 /** Allocates a reply with room for `bytes` bytes after its header. */
-export function replyMessage(
+export function createReplyMessage(
   kind: MessageKind,
   serial: number,
   load: LoadReport,
   flags: number,
   bytes: number,
 ): Buffer {
-  const message = newMessage(kind, serial, replyHeadBytes + bytes)
+  const message = allocateMessage(kind, serial, replyHeadBytes + bytes)
   message[messageHeadBytes] = flags
   writeU32(message, messageHeadBytes + 1, load.stamp)
   writeU32(message, messageHeadBytes + 5, load.inflight)
   return message
 }
 
-export function rejectionMessage(serial: number, load: LoadReport, why: RejectionReason, retryAfterMs: number): Buffer {
-  const message = replyMessage(MessageKind.reject, serial, load, why, rejectionBytes - replyHeadBytes)
+export function createRejectionMessage(
+  serial: number,
+  load: LoadReport,
+  why: RejectionReason,
+  retryAfterMs: number,
+): Buffer {
+  const message = createReplyMessage(MessageKind.reject, serial, load, why, rejectionBytes - replyHeadBytes)
   writeU32(message, messageHeadBytes + replyHeadBytes, Math.min(Math.round(retryAfterMs), maxU32))
   return message
 }
 
 /** Creates a message whose content is a single number. */
-export function countMessage(kind: MessageKind, serial: number, count: number): Buffer {
-  const message = newMessage(kind, serial, 4)
+export function createCountMessage(kind: MessageKind, serial: number, count: number): Buffer {
+  const message = allocateMessage(kind, serial, 4)
   writeU32(message, messageHeadBytes, count)
   return message
 }
 
 /** Creates as many messages as are needed to list the serials of these calls. */
-export function serialsMessages(kind: MessageKind, calls: readonly { readonly serial: number }[]): Buffer[] {
+export function createSerialListMessages(kind: MessageKind, calls: readonly { readonly serial: number }[]): Buffer[] {
   const messages: Buffer[] = []
   const { maxListedSerials } = thresholds
   for (let first = 0; first < calls.length; first += maxListedSerials) {
     if (first > 0) crossings.maxListedSerials++
     const listed = calls.slice(first, first + maxListedSerials)
-    const message = newMessage(kind, 0, listed.length * 4)
+    const message = allocateMessage(kind, 0, listed.length * 4)
     listed.forEach(({ serial }, i) => writeU32(message, messageHeadBytes + i * 4, serial))
     messages.push(message)
   }
@@ -203,14 +208,14 @@ export function readSerials(frame: Uint8Array, at: number, end: number): number[
  * Creates the header for a fragment of `bytes` bytes, which must be sent right after it. `offset` is the fragment's
  * position in the whole value.
  */
-export function fragmentHead(
+export function createFragmentHead(
   kind: MessageKind,
   serial: number,
   offset: number,
   isLast: boolean,
   bytes: number,
 ): Buffer {
-  const message = newMessage(kind, serial, 5)
+  const message = allocateMessage(kind, serial, 5)
   const length = 5 + bytes
   message[1] = length >>> 16
   message[2] = length >>> 8
@@ -233,7 +238,7 @@ export function readU32(bytes: Uint8Array, at: number): number {
 
 /** Returns the incarnations from a frame's header, or undefined if the bytes aren't a frame of this protocol. */
 export function readFrameHead(frame: Uint8Array): { sender: number; receiver: number } | undefined {
-  if (frame.length < frameHeadBytes || frame[0] !== magic || frame[1] !== version) return undefined
+  if (frame.length < frameHeadBytes || frame[0] !== frameMagicByte || frame[1] !== protocolVersion) return undefined
   const sender = readU32(frame, 2)
   return sender === 0 ? undefined : { sender, receiver: readU32(frame, 6) }
 }

@@ -32,15 +32,15 @@ function handleCallerMessage({ port, server }: MessageReceivers, session: Sessio
       server.cancel(session, serial)
       return at === end
     case MessageKind.inputFragment:
-      return server.inputFragment(session, message)
+      return server.handleInputFragment(session, message)
     case MessageKind.credit:
       if (end - at === 4) session.incoming.get(serial)?.addCredit(readU32(frame, at))
       return end - at === 4
     case MessageKind.outputAck:
-      if (end - at === 4) session.fragments.acked(MessageKind.outputFragment, serial, readU32(frame, at))
+      if (end - at === 4) session.fragments.handleAck(MessageKind.outputFragment, serial, readU32(frame, at))
       return end - at === 4
     case MessageKind.verifyRunning:
-      server.verifyRunning(session, readSerials(frame, at, end))
+      server.rejectUnknownCalls(session, readSerials(frame, at, end))
       return true
     case MessageKind.probe:
       server.replies.respondToProbe(session)
@@ -60,26 +60,26 @@ function handleWorkerMessage(
   const { frame, kind, serial, at, end } = message
   switch (kind) {
     case MessageKind.accept:
-      return client.accepted(session, message)
+      return client.handleAccepted(session, message)
     case MessageKind.reject:
-      return client.rejected(session, message)
+      return client.handleRejected(session, message)
     case MessageKind.result:
     case MessageKind.failure:
     case MessageKind.chunk:
-      return client.output(session, message)
+      return client.handleOutputMessage(session, message)
     case MessageKind.outputFragment:
-      return client.outputFragment(session, message)
+      return client.handleOutputFragment(session, message)
     case MessageKind.inputAck:
-      if (end - at === 4) session.fragments.acked(MessageKind.inputFragment, serial, readU32(frame, at))
+      if (end - at === 4) session.fragments.handleAck(MessageKind.inputFragment, serial, readU32(frame, at))
       return end - at === 4
     case MessageKind.verifyAwaited:
-      client.verifyAwaited(session, readSerials(frame, at, end))
+      client.cancelSettledCalls(session, readSerials(frame, at, end))
       return true
     case MessageKind.position:
-      if (end - at === 4) client.position(session, serial, readU32(frame, at))
+      if (end - at === 4) client.handleStreamPosition(session, serial, readU32(frame, at))
       return end - at === 4
     case MessageKind.load:
-      return client.probed(session, message)
+      return client.handleProbeResponse(session, message)
     case MessageKind.advert:
       registry.reportLoad(session.name, readAdvert(frame.subarray(at, end)))
       return true

@@ -5,7 +5,7 @@ import { MessageKind, readU32 } from './frame.js'
  * The caller is asked to confirm receipt after `confirmDelayMs`, or immediately once `confirmBytes` have accumulated.
  */
 const confirmDelayMs = 1_000
-const confirmBytes = 32 * 1024
+const confirmAfterBytes = 32 * 1024
 /** If the buffer exceeds this size, its responses are dropped. Their calls are then lost if the connection breaks. */
 const maxBufferedBytes = 16 << 20
 
@@ -27,10 +27,10 @@ interface ReplaySession {
 export class ResponseReplayBuffer {
   readonly #clock: Clock
   readonly #session: ReplaySession
-  #recent: BufferedResponse[] = []
+  #recentResponses: BufferedResponse[] = []
   #recentBytes = 0
   /** The responses that the pending probe will confirm. */
-  #probed: BufferedResponse[] | undefined
+  #confirmingResponses: BufferedResponse[] | undefined
   /** The number of pending probes that confirm at least `confirmBytes`, even if those responses were dropped since. */
   #backlogProbes = 0
   #cancelTimer: (() => void) | undefined
@@ -41,34 +41,36 @@ export class ResponseReplayBuffer {
   }
 
   get isEmpty(): boolean {
-    return this.#recent.length === 0 && this.#probed === undefined
+    return this.#recentResponses.length === 0 && this.#confirmingResponses === undefined
   }
 
   /** Whether at least `confirmBytes` of responses are unconfirmed. */
   get hasBacklog(): boolean {
-    return this.#backlogProbes > 0 || this.#recentBytes >= confirmBytes
+    return this.#backlogProbes > 0 || this.#recentBytes >= confirmAfterBytes
   }
 
   /** Posts a response, and buffers it for replay. */
   post(message: Uint8Array, rest?: Uint8Array): void {
     this.#session.post(message, rest)
-    this.#recent.push(rest === undefined ? message : [message, rest])
+    this.#recentResponses.push(rest === undefined ? message : [message, rest])
     this.#recentBytes += message.length + (rest?.length ?? 0)
     if (this.#recentBytes > maxBufferedBytes) {
       // These responses can no longer be resent, but a shutdown still needs to know when they have arrived.
-      this.#confirm()
+      this.#requestConfirmation()
       this.clear()
-    } else if (this.#probed === undefined) this.#confirmSoon()
+    } else if (this.#confirmingResponses === undefined) this.#confirmSoon()
   }
 
   /** Returns the serials of the calls whose final response is in the buffer. */
   settledSerials(): Set<number> {
-    const messages = this.#all().map((response) => (response instanceof Uint8Array ? response : response[1]))
+    const messages = this.#getAllResponses().map((response) =>
+      response instanceof Uint8Array ? response : response[1],
+    )
     return new Set(messages.filter(([kind]) => kind !== MessageKind.chunk).map((message) => readU32(message, 4)))
   }
 
   replay(): void {
-    const responses = this.#all()
+    const responses = this.#getAllResponses()
     this.clear()
     for (const response of responses) {
       if (response instanceof Uint8Array) this.post(response)
@@ -78,37 +80,37 @@ export class ResponseReplayBuffer {
 
   clear(): void {
     this.#takeRecent()
-    this.#probed = undefined
+    this.#confirmingResponses = undefined
   }
 
-  #all(): BufferedResponse[] {
-    return [...(this.#probed ?? []), ...this.#recent]
+  #getAllResponses(): BufferedResponse[] {
+    return [...(this.#confirmingResponses ?? []), ...this.#recentResponses]
   }
 
   #confirmSoon(): void {
-    if (this.#recentBytes >= confirmBytes) this.#confirm()
+    if (this.#recentBytes >= confirmAfterBytes) this.#requestConfirmation()
     else if (this.#cancelTimer === undefined) this.#confirmLater()
   }
 
   #confirmLater(): void {
-    this.#cancelTimer = this.#clock.after(confirmDelayMs, () => this.#confirm())
+    this.#cancelTimer = this.#clock.after(confirmDelayMs, () => this.#requestConfirmation())
   }
 
-  #confirm(): void {
-    const isBacklog = this.#recentBytes >= confirmBytes
+  #requestConfirmation(): void {
+    const isBacklog = this.#recentBytes >= confirmAfterBytes
     if (isBacklog) this.#backlogProbes++
-    const probed = (this.#probed = this.#takeRecent())
+    const probed = (this.#confirmingResponses = this.#takeRecent())
     this.#session.probe((hasResponded) => {
       if (isBacklog) this.#backlogProbes--
-      if (!hasResponded || this.#probed !== probed) return
-      this.#probed = undefined
-      if (this.#recent.length > 0) this.#confirmSoon()
+      if (!hasResponded || this.#confirmingResponses !== probed) return
+      this.#confirmingResponses = undefined
+      if (this.#recentResponses.length > 0) this.#confirmSoon()
     })
   }
 
   #takeRecent(): BufferedResponse[] {
-    const recent = this.#recent
-    this.#recent = []
+    const recent = this.#recentResponses
+    this.#recentResponses = []
     this.#recentBytes = 0
     this.#cancelTimer?.()
     this.#cancelTimer = undefined

@@ -18,7 +18,7 @@ export class SendWindow {
   /**
    * The fragment whose round trip is being measured. It has arrived once a total of `end` bytes have been acknowledged.
    */
-  #sample: { readonly sentAt: number; readonly ackedBefore: number; readonly end: number } | undefined
+  #roundTripSample: { readonly sentAt: number; readonly ackedBefore: number; readonly end: number } | undefined
 
   constructor(clock: Pick<Clock, 'now'>) {
     this.#clock = clock
@@ -28,22 +28,22 @@ export class SendWindow {
     return this.unackedBytes < this.bytes
   }
 
-  sent(bytes: number): void {
+  recordSent(bytes: number): void {
     if (this.unackedBytes === 0) {
-      this.#sample = undefined
+      this.#roundTripSample = undefined
       this.#minRoundTripMs = Infinity
     }
     this.unackedBytes += bytes
     const end = this.#ackedBytes + this.unackedBytes
-    this.#sample ??= { sentAt: this.#clock.now(), ackedBefore: this.#ackedBytes, end }
+    this.#roundTripSample ??= { sentAt: this.#clock.now(), ackedBefore: this.#ackedBytes, end }
   }
 
-  acked(bytes: number): void {
+  recordAcked(bytes: number): void {
     this.unackedBytes -= bytes
     this.#ackedBytes += bytes
-    const sample = this.#sample
+    const sample = this.#roundTripSample
     if (sample === undefined || this.#ackedBytes < sample.end) return
-    this.#sample = undefined
+    this.#roundTripSample = undefined
     const tookMs = Math.max(0.01, this.#clock.now() - sample.sentAt)
     this.#minRoundTripMs = Math.min(this.#minRoundTripMs, tookMs)
     const arrived = ((this.#ackedBytes - sample.ackedBefore) / tookMs) * this.#minRoundTripMs
@@ -55,7 +55,7 @@ export class SendWindow {
 
   /** Removes bytes from the window without measuring them, because they will be acknowledged late or never. */
   discard(bytes: number): void {
-    this.#sample = undefined
+    this.#roundTripSample = undefined
     this.unackedBytes -= bytes
   }
 }

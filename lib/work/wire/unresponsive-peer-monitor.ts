@@ -28,7 +28,7 @@ export interface MonitorHandlers {
   ping(): void
   hasCalls(): boolean
   /** Called when the process has exited, its machine is unreachable, or it has been unresponsive for too long. */
-  lost(): void
+  onLost(): void
 }
 
 /**
@@ -43,10 +43,10 @@ export class UnresponsivePeerMonitor {
    * How long the peer has been unresponsive. This is the sum of the check intervals, so that a stall in this process
    * isn't counted.
    */
-  #silentMs = 0
+  #unresponsiveMs = 0
   #isOver = false
   #cancelCheck: () => void
-  readonly #held: (() => void)[] = []
+  readonly #heldFrames: (() => void)[] = []
   #cancelRelease: (() => void) | undefined
 
   constructor(port: PeerPort, peer: string, handlers: MonitorHandlers) {
@@ -61,16 +61,16 @@ export class UnresponsivePeerMonitor {
    * peer as alive. Otherwise, the application could get its result, make another call and find no worker.
    */
   holdFrame(deliver: () => void): void {
-    this.#silentMs = 0
+    this.#unresponsiveMs = 0
     this.#cancelRelease ??= this.#port.clock.after(maxFrameHoldMs, () => this.releaseFrames())
-    if (this.#held.push(deliver) >= maxHeldFrames) this.releaseFrames()
+    if (this.#heldFrames.push(deliver) >= maxHeldFrames) this.releaseFrames()
   }
 
   /** Delivers the held frames. */
   releaseFrames(): void {
     this.#cancelRelease?.()
     this.#cancelRelease = undefined
-    for (const deliver of this.#held.splice(0)) deliver()
+    for (const deliver of this.#heldFrames.splice(0)) deliver()
   }
 
   end(): void {
@@ -81,18 +81,18 @@ export class UnresponsivePeerMonitor {
 
   async #check(): Promise<void> {
     const handlers = this.#handlers
-    const remainingMs = (handlers.hasCalls() ? maxSilenceMs : maxIdleSilenceMs) - this.#silentMs
-    if (remainingMs <= 0) return handlers.lost()
+    const remainingMs = (handlers.hasCalls() ? maxSilenceMs : maxIdleSilenceMs) - this.#unresponsiveMs
+    if (remainingMs <= 0) return handlers.onLost()
     handlers.ping()
     const { clock } = this.#port
     const startedAt = clock.now()
     const mayRun = await this.#port.mayRun(this.#peer)
     if (this.#isOver) return
-    if (!mayRun) return handlers.lost()
-    const intervalMs = Math.min(Math.max(minCheckIntervalMs, this.#silentMs / 4), maxCheckIntervalMs, remainingMs)
+    if (!mayRun) return handlers.onLost()
+    const intervalMs = Math.min(Math.max(minCheckIntervalMs, this.#unresponsiveMs / 4), maxCheckIntervalMs, remainingMs)
     // A check can keep its connection open for seconds, and that time counts toward the interval.
     const checkMs = Math.min(clock.now() - startedAt, maxCheckIntervalMs)
-    this.#silentMs += Math.max(intervalMs, checkMs)
+    this.#unresponsiveMs += Math.max(intervalMs, checkMs)
     this.#cancelCheck = clock.after(Math.max(0, intervalMs - checkMs), () => void this.#check())
   }
 }

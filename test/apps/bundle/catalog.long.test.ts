@@ -6,8 +6,8 @@ import { AppHost, type AppHostOptions, type Standing } from '../../../lib/apps/i
 import { rankPeers } from '../../../lib/apps/rollout/app-state.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { besideReleases, presentPackage, releasedPackage } from '../../fixtures/release.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../../fixtures/release.js'
 import { childEnv } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -15,12 +15,12 @@ import { deployed, hosted, type Hosted, settled, writeFiles } from '../fixtures/
 import { deployKeys } from '../fixtures/keys.js'
 
 t.jobs = 4
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const app = 'zoo/w'
 const keys = deployKeys()
 const trusting = { deployKeys: [keys.publicKey] }
-const main = join(await presentPackage(t), 'dist/lib/cli/main.js')
+const main = join(await buildCurrentPackage(t), 'dist/lib/cli/main.js')
 const good = (tag: string): string => `process.on('message', () => process.send('${tag}'))`
 const broken = (tag: string): string => `throw new Error('${tag}')`
 const isRunning = ({ state }: Standing): boolean => state === 'running'
@@ -202,7 +202,7 @@ t.test('retries publishing the desired state and status if the peer rejects the 
   t.equal(b.host.app(app)?.want.order, given)
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`hosts of release ${version} exchange deploys with current hosts in both directions`, async (t) => {
     const lib = join(await releasedPackage(commit), 'dist/lib')
     const old = {

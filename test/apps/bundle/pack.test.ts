@@ -11,7 +11,7 @@ import { packApp } from '../../../lib/apps/bundle/pack.js'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
 import { deployApp } from '../../../lib/apps/rollout/deploy.js'
 import { long } from '../../fixtures/long.js'
-import { besideReleases, releasedModule } from '../../fixtures/release.js'
+import { mixedClusterReleases, releasedModule } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { isWindows } from '../../fixtures/platform.js'
 
@@ -203,7 +203,7 @@ t.test('packs and unpacks files with unusual names', { skip: process.platform !=
   t.equal((await roundTrip(t, folder)).packed.files, portable.length + local.length + 1)
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   long(`release ${version} unpacks every portable file name`, async (t) => {
     const before = await releasedModule<{ unpack: typeof unpack }>(commit, 'apps', 'unpack.js')
     const folder = await tempFolder(t)

@@ -5,21 +5,21 @@ import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { VersionStore } from '../../../lib/apps/bundle/version-store.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
-import { Script, scriptFile, top } from '../../fixtures/script.js'
+import { Script, scriptFile, projectRoot } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { signedApp } from '../fixtures/hosts.js'
 import { deployKeys } from '../fixtures/keys.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const keys = deployKeys()
 const trust = new ManifestVerifier([keys.publicKey], 'telepathine')
 const withSockets = releases.find(({ version }) => version === '1.5.0')!.commit
 const sources = {
-  ours: `${top}/lib/apps/bundle/store-claims.ts`,
+  ours: `${projectRoot}/lib/apps/bundle/store-claims.ts`,
   released: `${await releasedPackage(withSockets)}/dist/lib/apps/bundle/tenancy.js`,
 }
 const onLinux = { skip: process.platform !== 'linux' }

@@ -1,7 +1,7 @@
 /** Tests how the shim matches the messages of real programs to their tasks. */
 import t, { type Test } from 'tap'
 import { isAlive } from '../../cli/fixtures/demo.js'
-import { Script, scriptFile, sourceOf } from '../../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { writeFiles } from '../fixtures/hosts.js'
@@ -426,8 +426,8 @@ async function peerWithApp(t: Test, folder: string): Promise<Script> {
     t,
     await scriptFile(
       t,
-      `import { Telepathine } from '${sourceOf('telepathine')}'
-    import { AppHost } from '${sourceOf('telepathine/apps')}'
+      `import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { AppHost } from '${entryPointUrl('telepathine/apps')}'
     const [, , apps] = process.argv
     const host = await new AppHost(await new Telepathine(0).start().ready(), { apps, data: apps + '/data' }).start()
     host.on('output', (_, line) => console.log(line)).run('zoo/w')`,

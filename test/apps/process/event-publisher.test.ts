@@ -1,14 +1,14 @@
 import t from 'tap'
 import { AppEventPublisher } from '../../../lib/apps/process/event-publisher.js'
 import { Telepathine } from '../../../lib/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { clock } from '../fixtures/clock.js'
 
 t.test('reports how many broadcasts the peer rejected, and why', async (t) => {
   const printed: string[] = []
   const peer = new Telepathine(0, [], { maxValueBytes: 2_048 })
   const news = new AppEventPublisher(peer, clock, (app, line) => printed.push(`${app} ${line}`))
-  const warnings = await warningsOf(() => {
+  const warnings = await captureWarnings(() => {
     for (const length of [1, 5_000, 5_000, 1]) news.send('zoo/w', 'x'.repeat(length))
     news.reportDropped()
     news.reportDropped()

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { ceilings } from '../../../bench/cost/ceilings.js'
+import { maxCostRatios } from '../../../bench/cost/ceilings.js'
 import { compareCosts } from '../../../bench/cost/rows.js'
 import type { Counts } from '../../../bench/cost/workload.js'
 import { workloads } from '../../../bench/cost/workloads.js'
@@ -20,5 +20,5 @@ t.test('a row fails if its count or its ceiling is missing', async (t) => {
 })
 
 t.test('every workload has a ceiling, and every ceiling has a workload', async (t) => {
-  t.strictSame(Object.keys(ceilings), Object.keys(workloads))
+  t.strictSame(Object.keys(maxCostRatios), Object.keys(workloads))
 })

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { summarize } from '../../../bench/lib/sample.js'
 import { topics } from '../../../bench/results/notes.js'
-import { updateReadmeFigures, renderResultsPage } from '../../../bench/results/pages.js'
+import { updateReadmeResults, renderResultsPage } from '../../../bench/results/pages.js'
 import { rows } from '../../../bench/results/rows.js'
 import type { Result, Results } from '../../../bench/results/stored.js'
 
@@ -21,13 +21,13 @@ const results: Results = {
 const readme = 'before\n<!-- figures: written by npm run bench -->\nold\n<!-- end of figures -->\nafter'
 
 t.test('the results page and the README both show wins, losses and failures', async (t) => {
-  for (const page of [renderResultsPage(results), updateReadmeFigures(readme, results)]) {
+  for (const page of [renderResultsPage(results), updateReadmeResults(readme, results)]) {
     t.match(page, '| 300/s | NATS: 100/s | telepathine, 3× |')
     t.match(page, '| 300 ms | Redis (no persistence): 100 ms | **Redis (no persistence), 3×** |')
   }
   t.match(renderResultsPage(results), '| Redis (fsync always) | not measured: it crashed |')
   t.match(
-    updateReadmeFigures(readme, { events: { ...origin, failure: 'it crashed' } }),
+    updateReadmeResults(readme, { events: { ...origin, failure: 'it crashed' } }),
     '| NATS | not measured: it crashed |',
   )
 })
@@ -40,7 +40,7 @@ t.test('figures have three significant digits, and only the full results show ra
     rivals: { nats: summarize([0.44]) },
   }
   t.match(renderResultsPage({ events: { ...origin, figure } }), '| 232,000/s (1,000–284,000) | NATS: 0.440/s |')
-  t.match(updateReadmeFigures(readme, { events: { ...origin, figure } }), '| 232,000/s | NATS: 0.440/s |')
+  t.match(updateReadmeResults(readme, { events: { ...origin, figure } }), '| 232,000/s | NATS: 0.440/s |')
 })
 
 /** Renders the page for a run in which telepathine takes `ms` in every row, and each alternative takes 2 ms. */
@@ -73,7 +73,7 @@ t.test('the page reports the machine load, and the commit that each row was meas
 })
 
 t.test('updating README.md replaces only the text between its markers', async (t) => {
-  t.match(updateReadmeFigures(readme, results), /^before\n<!-- figures.*-->\n\| [^]*\n<!-- end of figures -->\nafter$/)
-  t.notMatch(updateReadmeFigures(readme, results), 'old')
-  t.throws(() => updateReadmeFigures('no marks', results), /must have the marks/)
+  t.match(updateReadmeResults(readme, results), /^before\n<!-- figures.*-->\n\| [^]*\n<!-- end of figures -->\nafter$/)
+  t.notMatch(updateReadmeResults(readme, results), 'old')
+  t.throws(() => updateReadmeResults('no marks', results), /must have the marks/)
 })

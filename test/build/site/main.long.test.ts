@@ -8,9 +8,9 @@ import { promisify } from 'node:util'
 import { inflateSync } from 'node:zlib'
 import t from 'tap'
 import { complaints, openBrowser, withoutChromium } from '../../dashboard/fixtures/browser.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { readPage } from '../../fixtures/markdown.js'
-import { top } from '../../fixtures/script.js'
+import { projectRoot } from '../../fixtures/script.js'
 
 interface Entry {
   readonly text: string
@@ -18,14 +18,14 @@ interface Entry {
   readonly children?: readonly Entry[]
 }
 
-t.setTimeout(fileMs)
-await promisify(execFile)(process.execPath, ['--import', 'tsx', 'build/site/main.ts'], { cwd: top })
+t.setTimeout(fileTimeoutMs)
+await promisify(execFile)(process.execPath, ['--import', 'tsx', 'build/site/main.ts'], { cwd: projectRoot })
 
-const site = join(top, 'site')
+const site = join(projectRoot, 'site')
 const files = readdirSync(site, { recursive: true, encoding: 'utf8' }).map((file) => file.replaceAll(sep, '/'))
 const read = (file: string): string => readFileSync(join(site, file), 'utf8')
 const pages = new Map(files.filter((file) => file.endsWith('.html')).map((file) => [file, read(file)]))
-const guides = readdirSync(join(top, 'docs'))
+const guides = readdirSync(join(projectRoot, 'docs'))
   .filter((file) => file.endsWith('.md'))
   .map((file) => ({ ...readPage(`docs/${file}`), url: `docs/${file.replace(/md$/, 'html')}` }))
 const sidebar = unpacked('assets/navigation.js') as Entry[]

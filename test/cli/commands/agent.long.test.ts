@@ -2,8 +2,8 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
-import { Script, top } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { Script, projectRoot } from '../../fixtures/script.js'
 
 /** Creates a temporary directory with the given files, and removes it after the test. */
 async function folder(t: Test, files: Readonly<Record<string, string>>): Promise<string> {
@@ -37,7 +37,7 @@ async function shell(t: Test, seed: string, ...typed: string[]): Promise<Script>
 }
 
 t.jobs = 2
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('runs the original Nanite example with JavaScript actors and unmodified requests', async (t) => {
   // The equivalent of Ruby's `class Mock < Nanite::Actor … end` and `Nanite::Dispatcher.register(Mock.new)`.
@@ -67,7 +67,7 @@ export class Whataver extends Nanite.Actor {
   })
   const { up } = await agent(t, path)
   t.strictSame(up.services, ['/mock/list', '/foo/bar', '/whataver/hello'])
-  const seed = await readFile(join(top, 'test/fixtures/seed/nanite.txt'), 'utf8')
+  const seed = await readFile(join(projectRoot, 'test/fixtures/seed/nanite.txt'), 'utf8')
   const { stdout } = await shell(t, up.name, ...seed.split('\n'))
   t.match(stdout, `{ '${up.name}': [ 1, 2, 3 ] }`)
   t.match(stdout, `{ '${up.name}': 'hi, said hi' }`)

@@ -3,11 +3,11 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 async function backup(t: Test, ...args: string[]) {
   const script = new Script(t, 'lib/cli/main.ts', ['backup', ...args])

@@ -1,10 +1,10 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test("lists entity keys in pages, and prints and deletes an entity's state", async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })

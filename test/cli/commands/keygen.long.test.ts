@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { checkKeys } from '../../../lib/peer/option-checks.js'
+import { checkNetworkKeys } from '../../../lib/peer/option-checks.js'
 import { Script } from '../../fixtures/script.js'
 
 async function keygen(t: Test, ...args: string[]) {
@@ -21,7 +21,7 @@ t.test('generates a different valid network key each time', async (t) => {
   const [one, two] = [await keygen(t), await keygen(t, '--json')]
   t.match(one, { code: 0, stderr: '', stdout: /^[\w-]{43}\n$/ })
   const { networkKey } = JSON.parse(two.stdout) as { networkKey: string }
-  t.strictSame(checkKeys(networkKey), [networkKey])
+  t.strictSame(checkNetworkKeys(networkKey), [networkKey])
   t.not(networkKey, one.stdout.trim())
 })
 

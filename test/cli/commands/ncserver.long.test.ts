@@ -2,12 +2,12 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { NCAgent } from '../../../lib/netcluster/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { freePorts, Script, scriptFile, sourceOf, transpiled } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { freePorts, Script, scriptFile, entryPointUrl, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54' }
 
@@ -42,7 +42,7 @@ t.test('prints its channels, and serves them until SIGTERM', async (t) => {
 
 t.test('exits on SIGTERM despite an active timer', async (t) => {
   const { path } = await configured(t)
-  const loader = [...transpiled, '--import', 'data:text/javascript,setInterval(() => {}, 1000)']
+  const loader = [...loaderFlags, '--import', 'data:text/javascript,setInterval(() => {}, 1000)']
   const script = new Script(t, 'lib/cli/main.ts', ['ncserver', path], {}, [], loader)
   t.ok(await script.prints((lines) => lines.length === 1))
   script.child.kill('SIGTERM')
@@ -54,7 +54,7 @@ t.test('exits with code 1 if an agent has unread messages', async (t) => {
   const script = command(t, path)
   t.ok(await script.prints((lines) => lines.length === 1))
   const program = `
-    import { NCAgent } from '${sourceOf('telepathine/netcluster')}'
+    import { NCAgent } from '${entryPointUrl('telepathine/netcluster')}'
     await new NCAgent({ socketdir: process.argv[2] }).connect('A')
     console.log('connected')`
   const reader = new Script(t, await scriptFile(t, program), [socketdir])

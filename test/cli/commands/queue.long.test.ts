@@ -1,5 +1,5 @@
 import t, { type Test } from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { served } from '../../http/fixtures/ask.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
@@ -9,7 +9,7 @@ import { releasedPackage, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
 t.jobs = 2
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const token = 'long-secret'
 

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('lists, runs, pauses, resumes and removes schedules', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })

@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { freePorts, Script } from '../../fixtures/script.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 import { telepathine } from '../fixtures/run.js'
 
 t.jobs = 2
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 async function folder(t: Test): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-send-'))

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
-import { Script, transpiled } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { Script, loaderFlags } from '../../fixtures/script.js'
 
 async function simulate(t: Test, ...args: string[]) {
   const script = new Script(t, 'lib/cli/main.ts', ['simulate', ...args])
@@ -9,7 +9,7 @@ async function simulate(t: Test, ...args: string[]) {
 }
 
 t.jobs = 2
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('runs the requested scenario and prints one JSON object', async (t) => {
   const { code, stdout } = await simulate(t, 'chaos', '--peers', '3', '--seed', '9', '--steps', '20', '--json')
@@ -81,7 +81,7 @@ t.test('respawns itself only once, even if the heap limit stays too low', async 
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()
     if (require('node:worker_threads').isMainThread && (process.env.CHAIN += '.').length > 2) process.exit(3)`
-  const loader = ['--require', join(t.testdir({ 'small.cjs': preload }), 'small.cjs'), ...transpiled]
+  const loader = ['--require', join(t.testdir({ 'small.cjs': preload }), 'small.cjs'), ...loaderFlags]
   const args = ['simulate', 'converge', '--peers', '3']
   t.equal(await new Script(t, 'lib/cli/main.ts', args, { CHAIN: '' }, [], loader).ended, 0)
 })

@@ -1,11 +1,11 @@
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { noPostgres, postgres, sql } from '../../queue/fixtures/postgres.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test(
   'the printed SQL and grants let a role without DDL privileges run jobs',

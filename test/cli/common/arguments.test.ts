@@ -2,7 +2,7 @@ import t from 'tap'
 import {
   parseAppName,
   integerInRange,
-  jsonOrText,
+  parseJSONOrString,
   parsePeerAddress,
   parseAddressWithPath,
 } from '../../../lib/cli/common/arguments.js'
@@ -33,9 +33,9 @@ t.test('derives an app name from its directory and worker file', async (t) => {
 })
 
 t.test('returns text that is not JSON unchanged', async (t) => {
-  t.strictSame(jsonOrText('{"a":[1]}'), { a: [1] })
-  t.equal(jsonOrText("{'the quick brown fox...'}"), "{'the quick brown fox...'}")
-  t.equal(jsonOrText('12'), 12)
+  t.strictSame(parseJSONOrString('{"a":[1]}'), { a: [1] })
+  t.equal(parseJSONOrString("{'the quick brown fox...'}"), "{'the quick brown fox...'}")
+  t.equal(parseJSONOrString('12'), 12)
 })
 
 t.test('checks the bounds of an integer', async (t) => {

@@ -1,6 +1,6 @@
 import { Command, Option } from 'commander'
 import t, { type Test } from 'tap'
-import { jsonOrText, repeatable, integerInRange } from '../../../lib/cli/common/arguments.js'
+import { parseJSONOrString, collectRepeatedOption, integerInRange } from '../../../lib/cli/common/arguments.js'
 import { addConfigSources } from '../../../lib/cli/common/config.js'
 import { scriptFile } from '../../fixtures/script.js'
 
@@ -17,9 +17,9 @@ async function options(
     .configureOutput({ writeErr: () => undefined })
     .option('--name <text>')
     .option('--size <number>', '', integerInRange(1, 9))
-    .option('--host <name>', '', repeatable)
+    .option('--host <name>', '', collectRepeatedOption)
     .option('--private')
-    .option('--more <json>', '', jsonOrText)
+    .option('--more <json>', '', parseJSONOrString)
     .option('--no-udp')
     .option('--data <dir>', '', 'here')
     .action((given) => {

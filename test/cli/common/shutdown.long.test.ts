@@ -8,7 +8,7 @@ import t, { type Test } from 'tap'
 import { createRolloutClient } from '../../../lib/cli/common/rollout.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { Actor, Agent } from '../../../lib/nanite/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { isWindows } from '../../fixtures/platform.js'
 import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
@@ -16,7 +16,7 @@ import { ask, served } from '../../http/fixtures/ask.js'
 import { telepathine } from '../fixtures/run.js'
 
 t.jobs = 3
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const main = 'lib/cli/main.ts'
 const posix = { skip: isWindows && 'Windows has no SIGTERM, and its pipes block' }

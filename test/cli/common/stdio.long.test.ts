@@ -4,13 +4,13 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Mapper } from '../../../lib/nanite/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { isWindows } from '../../fixtures/platform.js'
 import { Script, scriptFile } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const main = 'lib/cli/main.ts'
 const linux = { skip: process.platform !== 'linux' && 'needs /dev/full and ulimit' }

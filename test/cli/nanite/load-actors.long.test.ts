@@ -5,7 +5,7 @@ import { Telepathine } from '../../../lib/telepathine.js'
 import { tempFolder } from '../../apps/fixtures/archive.js'
 import { writeFiles } from '../../apps/fixtures/hosts.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 
 t.test('loads compiled actors, and advertises none until the init script has finished', async (t) => {
   const folder = await tempFolder(t)
@@ -36,6 +36,6 @@ t.test('warns about TypeScript files that have not been compiled', async (t) => 
   await writeFiles(folder, Object.fromEntries(names.map((name) => [name, ''])))
   await using peer = await new Telepathine(0).start().ready()
   await using agent = new Agent(peer)
-  const warnings = await warningsOf(() => t.rejects(loadActors(folder, agent), /has no actors/))
+  const warnings = await captureWarnings(() => t.rejects(loadActors(folder, agent), /has no actors/))
   t.match(warnings, [/does not load init\.ts in/, /does not load mailer\.mts in/])
 })

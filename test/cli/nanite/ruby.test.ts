@@ -1,5 +1,5 @@
 import t from 'tap'
-import { fromRuby } from '../../../lib/cli/nanite/ruby.js'
+import { rubyToJavaScript } from '../../../lib/cli/nanite/ruby.js'
 
 const lines = [
   [">> Nanite.request('/mock/list') {|res| p res }", "Nanite.request('/mock/list', (res) => { p(res) })\n"],
@@ -15,7 +15,7 @@ const lines = [
   ['', ''],
 ] as const
 for (const [ruby, js] of lines)
-  t.test(`translates Ruby to JavaScript: ${ruby}`, async (t) => t.equal(fromRuby(ruby), js))
+  t.test(`translates Ruby to JavaScript: ${ruby}`, async (t) => t.equal(rubyToJavaScript(ruby), js))
 
 for (const js of [
   "Nanite.request('/a', ', :all {|x| p x }', (res) => { p(res) })\n",
@@ -26,5 +26,5 @@ for (const js of [
   '[1, 2].map((x) => { return x | 1 })\n',
   'f(a) || { b: 1 }\n',
 ]) {
-  t.test(`leaves JavaScript unchanged: ${js.trim()}`, async (t) => t.equal(fromRuby(js), js))
+  t.test(`leaves JavaScript unchanged: ${js.trim()}`, async (t) => t.equal(rubyToJavaScript(js), js))
 }

@@ -3,7 +3,7 @@ import { PassThrough } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { History } from '../../../lib/cli/ncclient/history.js'
-import { Requests } from '../../../lib/cli/ncclient/requests.js'
+import { ControlRequests } from '../../../lib/cli/ncclient/requests.js'
 import { Shell } from '../../../lib/cli/ncclient/shell.js'
 import { on, serve } from '../../netcluster/fixtures/channels.js'
 import { join } from 'node:path'
@@ -13,7 +13,13 @@ import { isWindows } from '../../fixtures/platform.js'
 t.test('completes names, dot commands and channels', async (t) => {
   const server = await serve(t, { Apple: {}, Avocado: {}, Banana: {} })
   const { agent } = await on(t, server, 'control')
-  const shell = new Shell(new Requests(agent), new PassThrough(), new PassThrough(), new PassThrough(), undefined)
+  const shell = new Shell(
+    new ControlRequests(agent),
+    new PassThrough(),
+    new PassThrough(),
+    new PassThrough(),
+    undefined,
+  )
   t.strictSame(await shell.complete('showco'), [['showconfig('], 'showco'])
   t.strictSame(await shell.complete('nc.showc'), [['nc.showconfig(', 'nc.showchannel(', 'nc.showclient('], 'nc.showc'])
   t.strictSame(await shell.complete('.l'), [['.lc'], '.l'])
@@ -26,7 +32,7 @@ t.test('prompts on a terminal, prints responses in order, and saves the history'
   const { agent } = await on(t, server, 'control')
   const file = join(server.socketdir, 'history')
   const [input, output, errors] = [new PassThrough(), new PassThrough(), new PassThrough()]
-  const shell = new Shell(new Requests(agent), input, output, errors, await History.open(file))
+  const shell = new Shell(new ControlRequests(agent), input, output, errors, await History.open(file))
   const running = shell.run()
   input.write('showchannel("none")\nshowchannel("control")\nnc\n.exit\n')
   t.equal(await running, true)
@@ -41,7 +47,7 @@ t.test('prompts on a terminal, prints responses in order, and saves the history'
 t.test('rejects requests immediately while disconnected from the server', async (t) => {
   const server = await serve(t, {})
   const { agent } = await on(t, server, 'control')
-  const requests = new Requests(agent)
+  const requests = new ControlRequests(agent)
   const gone = once(agent.events, 'disconnect')
   await server.stop()
   await gone

@@ -2,11 +2,11 @@ import { existsSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
-import { Script, scriptFile, top } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { Script, scriptFile, projectRoot } from '../../fixtures/script.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const url = 'postgres://me:SECRET@127.0.0.1:1/db'
 
@@ -43,7 +43,7 @@ t.test('a peer warns only about the settings in effect, and reports the source o
 async function startIn(t: Test, args: readonly string[], env = {}): Promise<{ cwd: string; script: Script }> {
   const cwd = await realpath(await socketFolder(t))
   const through = ['sh', '-c', 'cd "$0" && exec "$@"', cwd]
-  return { cwd, script: new Script(t, join(top, 'lib/cli/main.ts'), args, env, through) }
+  return { cwd, script: new Script(t, join(projectRoot, 'lib/cli/main.ts'), args, env, through) }
 }
 
 t.test('a suspicious directory path is still used, with one warning that names its source', async (t) => {

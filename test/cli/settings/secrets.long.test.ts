@@ -1,12 +1,12 @@
 import t from 'tap'
 import { program } from '../../../lib/cli/program.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Script } from '../../fixtures/script.js'
-import { firstSeed, reveals, secretsFor } from '../../fixtures/secrets.js'
+import { firstSeed, revealsSecret, secretsFor } from '../../fixtures/secrets.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 for (const command of program.commands) {
   t.test(`${command.name()} reveals no secret, wherever it is passed`, async (t) => {
@@ -23,5 +23,5 @@ t.test('start --sign does not print a private key that was passed instead of its
   const { code, stderr } = await telepathine(t, ['start', ':0', 'apps/shop/worker', '--sign', pem.text])
   t.equal(code, 1)
   t.match(stderr, 'cannot read the key in -----BEGIN PRIVATE KEY-----…')
-  t.notOk(reveals(stderr, pem))
+  t.notOk(revealsSecret(stderr, pem))
 })

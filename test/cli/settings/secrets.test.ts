@@ -2,7 +2,7 @@ import { CommanderError } from 'commander'
 import t, { type Test } from 'tap'
 import { warn } from '../../../lib/cli/common/output.js'
 import { program } from '../../../lib/cli/program.js'
-import { reveals, firstSeed, secretsFor } from '../../fixtures/secrets.js'
+import { revealsSecret, firstSeed, secretsFor } from '../../fixtures/secrets.js'
 import { leakOf, type Mistake, placesIn, runMistake, validArguments } from '../fixtures/misplace.js'
 
 /** Returns a function that parses a command line, without running the command, and resolves to its stderr. */
@@ -37,7 +37,7 @@ t.test('parsing never reveals a secret from an argument, option, variable or con
     for (const place of placesIn(command, validArguments(command, ':1111'))) {
       for (const secret of secretsFor(seed++)) {
         const output = await parse(place(secret.text))
-        if (reveals(output, secret)) leaks.push(leakOf(place(secret.text), secret, output))
+        if (revealsSecret(output, secret)) leaks.push(leakOf(place(secret.text), secret, output))
       }
     }
   }

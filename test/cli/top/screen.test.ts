@@ -4,7 +4,7 @@ import { formatBytes, renderScreen, type ScreenState } from '../../../lib/cli/to
 import { renderLine } from '../../../lib/cli/top/style.js'
 import { Mirror } from '../../../lib/http/live/mirror.js'
 import type { ActivityEntry, LiveSnapshot, Tables } from '../../../lib/http/live/protocol.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const at = Date.UTC(2026, 0, 1)
 
@@ -135,7 +135,7 @@ t.test('shows service totals and active suspicions, and lists failed apps first'
 
 t.test('the output always fits the rows and columns', async () => {
   const hostile = '\u001b[2J\u202e漢字\n\r\u0000'
-  holds(
+  assertProperty(
     fc.property(
       fc.nat(60),
       fc.nat(20),

@@ -1,19 +1,20 @@
 import t from 'tap'
-import { sanitizeText, renderLine, fitToWidth, table, widthOf } from '../../../lib/cli/top/style.js'
+import { sanitizeText, renderLine, fitToWidth, renderTable, displayWidth } from '../../../lib/cli/top/style.js'
 
 t.test('truncates and pads strings to a display width, including wide characters', async (t) => {
   t.equal(fitToWidth('abc', 5), 'abc  ')
   t.equal(fitToWidth('abc', 5, 'right'), '  abc')
   t.equal(fitToWidth('abcdef', 4), 'abc…')
   t.equal(fitToWidth('abc', 0), '')
-  t.equal(widthOf('漢字'), 4)
-  t.equal(widthOf('✅⚡⭐'), 6)
-  t.equal(widthOf('▁█…φ'), 4)
+  t.equal(displayWidth('漢字'), 4)
+  t.equal(displayWidth('✅⚡⭐'), 6)
+  t.equal(displayWidth('▁█…φ'), 4)
   t.equal(fitToWidth('漢字漢字', 4), '漢… ')
   t.equal(fitToWidth('👍👍', 3), '👍…')
-  t.equal(widthOf('e\u0301'), 1)
+  t.equal(displayWidth('e\u0301'), 1)
   for (const text of ['abcdef', '漢字漢字', 'a漢b字', '👍👍👍']) {
-    for (let width = 1; width < 10; width++) t.equal(widthOf(fitToWidth(text, width)), width, `${text} in ${width}`)
+    for (let width = 1; width < 10; width++)
+      t.equal(displayWidth(fitToWidth(text, width)), width, `${text} in ${width}`)
   }
 })
 
@@ -37,7 +38,7 @@ t.test('truncates a line to the terminal width, with or without colours', async 
 })
 
 t.test('each table column is as wide as its widest cell', async (t) => {
-  const lines = table(
+  const lines = renderTable(
     [{ title: 'NAME' }, { title: 'N', align: 'right' }],
     [[{ text: '漢字漢字' }, { text: '1' }], [{ text: 'a' }, { text: '100' }], []],
   )

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { refSystemTimers, every, refTimers } from '../../../lib/common/async/timers.js'
+import { refSystemTimers, every, createRefTimers } from '../../../lib/common/async/timers.js'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import { ManualTimers } from '../fixtures/manual-timers.js'
 
@@ -13,7 +13,7 @@ t.test('a repeating timer can be cancelled from its own callback', async (t) => 
 t.test('a timer keeps the process alive only on request, and only until it is cancelled', async (t) => {
   const alive = () => process.getActiveResourcesInfo().filter((name) => name === 'Timeout').length
   const before = alive()
-  const cancels = [systemClock, refTimers(systemClock), refSystemTimers].map((timers) =>
+  const cancels = [systemClock, createRefTimers(systemClock), refSystemTimers].map((timers) =>
     timers.after(60_000, () => undefined),
   )
   t.equal(alive(), before + 2)

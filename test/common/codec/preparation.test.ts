@@ -5,7 +5,7 @@ import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { World } from '../../fixtures/world.js'
 import { queued } from '../../http/fixtures/queued.js'
 
@@ -63,7 +63,7 @@ t.test('the encoder accepts a nested value if and only if the decoder can read i
   const anyWrapper = fc.constantFrom<Wrapper>(...Object.values(wrappers))
   const anyWrappers = fc.array(anyWrapper, { minLength: 100, maxLength: 100 })
   const nearLimit = fc.integer({ min: 94, max: 103 })
-  holds(
+  assertProperty(
     fc.property(anyWrappers, nearLimit, fc.constantFrom(...leaves), (given, goal, [leaf, leafLevels]) => {
       let levels = leafLevels
       const used = given.filter((wrapper) => levels < goal && (levels += wrapper.levels) >= 0)
@@ -84,7 +84,7 @@ t.test('the decoder reads any value that the encoder accepts', async () => {
   const anything = fc.anything({ ...all, withNullPrototype: true, withSparseArray: true, maxDepth: 3 })
   const name = fc.oneof(fc.constantFrom('__proto__', '__defineGetter__', 'AggregateError', 'TypeError'), anything)
   const error = fc.record({ name, message: anything, cause: anything }).map((some) => Object.assign(new Error(), some))
-  holds(
+  assertProperty(
     fc.property(fc.oneof(anything, error), (value) => {
       const read = roundTrip(value)
       return read instanceof Error === value instanceof Error

@@ -6,9 +6,9 @@ import t from 'tap'
 import { asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
-import { tune } from '../../fixtures/checks.js'
-import { holds } from '../../fixtures/holds.js'
-import { transpiled } from '../../fixtures/script.js'
+import { overrideChecks } from '../../fixtures/checks.js'
+import { assertProperty } from '../../fixtures/holds.js'
+import { loaderFlags } from '../../fixtures/script.js'
 
 const maxBytes = 1 << 20
 
@@ -107,7 +107,7 @@ t.test("a leading U+FEFF is also kept without the decoder's native addon, as in 
     const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
     const value = [texts, Object.fromEntries(texts.map((text) => [text, '\\ufeff' + text]))]
     console.log(JSON.stringify(decodeValue(encodeValue(value, 1e6))) === JSON.stringify(value))`
-  const args = [...transpiled, '--input-type=module', '-e', program]
+  const args = [...loaderFlags, '--input-type=module', '-e', program]
   t.equal((await promisify(execFile)(process.execPath, args)).stdout, 'true\n')
 })
 
@@ -132,7 +132,7 @@ t.test('a value round-trips after a header of any length', async (t) => {
 })
 
 t.test('any JSON value round-trips', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.jsonValue(), (value) => {
       const expected: unknown = JSON.parse(JSON.stringify(value))
       return JSON.stringify(roundTrip(expected)) === JSON.stringify(expected).replaceAll('"__proto__":', '"__proto_":')
@@ -202,7 +202,7 @@ t.test('a value over the size limit throws ERR_TOO_LARGE', async (t) => {
 })
 
 t.test('the encoder releases its buffer after a large value', async (t) => {
-  tune(t, false)
+  overrideChecks(t, false)
   encodeValue('x'.repeat(4 << 20), 8 << 20)
   t.ok(asTransientBytes(encodeValue('small', maxBytes)).buffer.byteLength <= 1 << 20)
 })
@@ -260,7 +260,7 @@ t.test('rejects wrong lengths, deep nesting, unknown extensions and trailing byt
 })
 
 t.test('arbitrary bytes either decode or throw ERR_VALUE', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
       try {
         decodeValue(bytes)

@@ -2,7 +2,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { readSettings } from '../../../lib/common/disk/settings.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 
 const settings = { cluster: 'büro', seeds: ['a:1', 'b:2'] }
 const json = JSON.stringify(settings, null, 2)
@@ -37,7 +37,7 @@ t.test('a non-UTF-8 value is read, with a warning that gives the file and line',
   const file = join(t.testdir(), 'settings.json')
   for (const text of [json, json.replaceAll('\n', '\r\n')]) {
     await writeFile(file, latin1(text))
-    t.strictSame(await warningsOf(() => readSettings(file)), [
+    t.strictSame(await captureWarnings(() => readSettings(file)), [
       `${file} must be UTF-8, got byte 0xFC on line 2: save it as UTF-8`,
     ])
   }
@@ -78,29 +78,31 @@ t.test('treats a single backslash in a pattern or path as a literal, and warns w
     raw`\\server\share\tmp`,
   ]) {
     await writeFile(file, `{ // it's "ours"\r\n  "value": "${meant}" }`)
-    const warnings = await warningsOf(async () => t.strictSame(await readSettings(file), { value: meant }))
+    const warnings = await captureWarnings(async () => t.strictSame(await readSettings(file), { value: meant }))
     t.match(warnings, [/settings\.json, line 2: a single backslash is read literally; write it as \\\\/], meant)
   }
   await writeFile(file, raw`{ "data": "var\tmp", "mixed": "a\\.b\d\u00fc" }`)
-  await warningsOf(async () => t.strictSame(await readSettings(file), { data: raw`var\tmp`, mixed: raw`a\.b\dü` }))
+  await captureWarnings(async () => t.strictSame(await readSettings(file), { data: raw`var\tmp`, mixed: raw`a\.b\dü` }))
   await writeFile(file, raw`{ "persistShared": "state\new" }`)
-  await warningsOf(async () => t.strictSame(await readSettings(file), { persistShared: raw`state\new` }))
+  await captureWarnings(async () => t.strictSame(await readSettings(file), { persistShared: raw`state\new` }))
   await writeFile(file, raw`{ "data": "D:\data\" }`)
-  await warningsOf(() => t.rejects(readSettings(file), /at 1:\d+; write a backslash before a closing quote as \\\\$/))
+  await captureWarnings(() =>
+    t.rejects(readSettings(file), /at 1:\d+; write a backslash before a closing quote as \\\\$/),
+  )
 })
 
 t.test('reads valid escapes and numbers as JSON does, without a warning', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const content = { data: 'D:\\data\\new', text: 'a\n\t"b"\u0001 // 12345678901234567890', size: 2 ** 53 }
   await writeFile(file, JSON.stringify(content))
-  t.strictSame(await warningsOf(async () => t.strictSame(await readSettings(file), content)), [])
+  t.strictSame(await captureWarnings(async () => t.strictSame(await readSettings(file), content)), [])
 })
 
 t.test('reads an overlong integer as a string, with a warning that does not reveal it', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const token = '12345678901234567890'
   await writeFile(file, `{ "token": ${token} }`)
-  t.strictSame(await warningsOf(async () => t.strictSame(await readSettings(file), { token })), [
+  t.strictSame(await captureWarnings(async () => t.strictSame(await readSettings(file), { token })), [
     `${file}, line 1: an integer with too many digits for a number is read as a string; put it in quotes`,
   ])
 })
@@ -115,7 +117,7 @@ t.test('reads network and cluster as earlier releases do, so that an upgraded pe
   ] as const) {
     await writeFile(file, raw`{ "network": ["a", ${written}], cluster: ${written}, "data": "D:\\data" }`)
     const expected = { network: ['a', read], cluster: read, data: raw`D:\data` }
-    const warnings = await warningsOf(async () => t.strictSame(await readSettings(file), expected))
+    const warnings = await captureWarnings(async () => t.strictSame(await readSettings(file), expected))
     t.match(warnings, [/line 1: network is not read as written/, /line 1: cluster is not read as written/], written)
   }
 })

@@ -13,15 +13,15 @@ import * as telepathine from '../../../lib/index.js'
 import * as telepathineWork from '../../../lib/work/index.js'
 import { signedApp } from '../../apps/fixtures/hosts.js'
 import { deployKeys } from '../../apps/fixtures/keys.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { firstRelease, releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
-import { childEnv, transpiled } from '../../fixtures/script.js'
+import { childEnv, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 import { noPostgres, postgres, runClient } from '../../queue/fixtures/postgres.js'
 import { copyOf, unwritten, written } from '../fixtures/written.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** Whether a release is 1.2.0 or later, and so supports PostgreSQL, entities and schedules with IDs. */
 const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).some((each) => each.commit === commit)
@@ -171,7 +171,7 @@ for (const { version, commit } of releases) {
     const folder = t.testdir()
     const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
     const sources = join(import.meta.dirname, '../../../lib')
-    const child = spawn(process.execPath, [...transpiled, writer, sources, folder], {
+    const child = spawn(process.execPath, [...loaderFlags, writer, sources, folder], {
       env: childEnv(),
       stdio: 'inherit',
     })

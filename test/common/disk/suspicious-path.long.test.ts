@@ -9,18 +9,18 @@ import { Telepathine } from '../../../lib/index.js'
 import { Agent } from '../../../lib/nanite/index.js'
 import { NCAgent, NCServer } from '../../../lib/netcluster/index.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { top } from '../../fixtures/script.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { projectRoot } from '../../fixtures/script.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 async function enterNewDirectory(t: Test): Promise<string> {
   const directory = realpathSync(await socketFolder(t))
   process.chdir(directory)
   process.env['XDG_STATE_HOME'] = join(directory, 'state')
-  t.teardown(() => process.chdir(top))
+  t.teardown(() => process.chdir(projectRoot))
   return directory
 }
 
@@ -63,7 +63,7 @@ for (const [name, open] of Object.entries(settings)) {
     for (const path of ['"/x"', 'x\r', 'file:x', "kid's x"]) {
       mkdirSync(path, { recursive: true, mode: 0o700 })
       const peer = await new Telepathine(0).start().ready()
-      const warnings = await warningsOf(() => open(path, peer))
+      const warnings = await captureWarnings(() => open(path, peer))
       await peer.stop({ grace: 1_000 })
       if (path === "kid's x") t.same(warnings, [])
       else {
@@ -78,7 +78,7 @@ for (const [name, open] of Object.entries(settings)) {
 t.test('file URLs with unusual names cause no warning', async (t) => {
   const url = pathToFileURL(join(await enterNewDirectory(t), '"x"'))
   const peer = await new Telepathine(0).start().ready()
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     await use(new FileOutput(peer, url as never))
     await (await openQueue(url.href)).close()
   })
@@ -92,7 +92,7 @@ t.test('a peer resolves its directory on creation, logs it, and uses it even if 
   const logger = { warn: (line: string) => lines.warn.push(line), info: (line: string) => lines.info.push(line) }
   const peer = new Telepathine(0, [], { persistShared: 'x\r', logger })
   process.chdir(await socketFolder(t))
-  await warningsOf(() => peer.start().ready())
+  await captureWarnings(() => peer.start().ready())
   await peer.stop()
   const own = lines.warn.filter((line) => line.includes('persistShared'))
   t.match(own, [JSON.stringify(join(first, 'x\r'))])

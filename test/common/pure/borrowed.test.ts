@@ -2,13 +2,13 @@ import t from 'tap'
 import { type BorrowedBytes, asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { Writer } from '../../../lib/gossip/wire/bytes.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../../lib/common/codec/values.js'
-import { tune } from '../../fixtures/checks.js'
+import { overrideChecks } from '../../fixtures/checks.js'
 
 const isOverwritten = (bytes: BorrowedBytes): boolean => Array.from(bytes).every((byte) => byte === 0xc1)
 const values = [{ a: 1 }, 'x'.repeat(100), 'x'.repeat(3_000)]
 
 t.test('in self-check mode, borrowed encoder bytes are overwritten on the next use or after an await', async (t) => {
-  tune(t, true)
+  overrideChecks(t, true)
   for (const value of values) {
     // @ts-expect-error borrowed bytes cannot be kept as owned ones
     const first: Uint8Array = encodeValue(value, 10_000)
@@ -21,7 +21,7 @@ t.test('in self-check mode, borrowed encoder bytes are overwritten on the next u
 })
 
 t.test('in self-check mode, a writer overwrites borrowed bytes on the next lend()', async (t) => {
-  tune(t, true)
+  overrideChecks(t, true)
   const writer = new Writer()
   writer.text('a longer text')
   const first = writer.lend()
@@ -35,7 +35,7 @@ for (const isOn of [false, true]) {
     t.test(
       `owned bytes stay valid (self-checks: ${isOn}, scratch buffer limit: ${maxScratchBytes} bytes)`,
       async (t) => {
-        tune(t, isOn, { maxScratchBytes })
+        overrideChecks(t, isOn, { maxScratchBytes })
         const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
         const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))
         await Promise.resolve()

@@ -12,7 +12,7 @@ import { Gossip } from '../../../lib/gossip/gossip.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { SerialTable } from '../../../lib/work/wire/serials.js'
-import { tune } from '../../fixtures/checks.js'
+import { overrideChecks } from '../../fixtures/checks.js'
 
 const owner = { expire() {} }
 const value = Uint8Array.of(1, 2, 3)
@@ -31,13 +31,13 @@ function checkedItems(changes: number): number {
 }
 
 t.test('table self-checks take amortized constant time per change', async (t) => {
-  tune(t, true)
+  overrideChecks(t, true)
   const items = checkedItems(10_000)
   t.ok(items >= 5_000 && items <= 20_000, `${items} items`)
 })
 
 t.test('tables are not checked outside self-check mode', async (t) => {
-  tune(t, false)
+  overrideChecks(t, false)
   t.equal(checkedItems(10_000), 0)
 })
 
@@ -93,7 +93,7 @@ const damages: Record<string, () => (i: number) => unknown> = {
 
 for (const [invariant, damage] of Object.entries(damages)) {
   t.test(`self-checks detect a violation of the invariant: ${invariant}`, async (t) => {
-    tune(t, true)
+    overrideChecks(t, true)
     const change = damage()
     t.throws(
       () => {
@@ -105,14 +105,14 @@ for (const [invariant, damage] of Object.entries(damages)) {
 }
 
 t.test('out-of-bounds copies and writes throw even outside self-check mode', async (t) => {
-  tune(t, false)
+  overrideChecks(t, false)
   t.throws(() => copyBytes(value, 0, 3, new Uint8Array(4), 2), /broken invariant/)
   t.throws(() => copyBytes(value, 0, 4, new Uint8Array(4), 0), /broken invariant/)
   t.throws(() => writeText('éé', new Uint8Array(3), 0), /broken invariant/)
 })
 
 t.test('timers stay consistent when an expiry callback cancels other timers, including due ones', async (t) => {
-  tune(t, true)
+  overrideChecks(t, true)
   const expiry = new Expiry()
   const cancelling = { expire: () => timers.forEach((timer) => expiry.cancel(timer)) }
   const timers = [1, 1, 1, 100, 100].map((deadline) => expiry.add(cancelling, deadline))

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { randomChance, pick, seededRandom, shuffle } from '../../../lib/common/pure/random.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const numbers = (seed: number, count = 20): number[] => {
   const random = seededRandom(seed)
@@ -56,7 +56,7 @@ t.test('happens() follows its probability: never for 0, and always for 1', async
 })
 
 t.test('shuffle() works in place, keeps all items and produces every order equally often', async (t) => {
-  holds(
+  assertProperty(
     fc.property(fc.array(fc.nat()), fc.nat(), (items, seed) => {
       const copy = [...items]
       assert.equal(shuffle(seededRandom(seed), copy), copy)

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { chargeKey, Slices, type Steps } from '../../../lib/common/pure/slices.js'
-import { tune } from '../../fixtures/checks.js'
+import { overrideChecks } from '../../fixtures/checks.js'
 
 function* counting(done: string[], name: string, count: number): Steps {
   for (let i = 0; i < count; i++) {
@@ -10,7 +10,7 @@ function* counting(done: string[], name: string, count: number): Steps {
 }
 
 t.test('a small task runs immediately, and a large one runs in slices before the next task starts', async (t) => {
-  tune(t, true, { sliceSteps: 3 })
+  overrideChecks(t, true, { sliceSteps: 3 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.add(counting(done, 'a', 1))
   t.strictSame([done.splice(0), slices.isIdle], [['a0'], true])
@@ -26,7 +26,7 @@ t.test('a small task runs immediately, and a large one runs in slices before the
 })
 
 t.test('work does not pile up even if more than one slice of it arrives per event loop iteration', async (t) => {
-  tune(t, true, { sliceSteps: 2 })
+  overrideChecks(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.add(counting(done, 'a', 20))
   for (let turn = 0; turn < 10; turn++) {
@@ -37,7 +37,7 @@ t.test('work does not pile up even if more than one slice of it arrives per even
 })
 
 t.test('input received before a task was added does not enlarge its slices', async (t) => {
-  tune(t, true, { sliceSteps: 2 })
+  overrideChecks(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.extendNextSlice(100)
   slices.add(counting(done, 'a', 20))
@@ -46,7 +46,7 @@ t.test('input received before a task was added does not enlarge its slices', asy
 })
 
 t.test('a step with a long key costs several steps, and keys charged outside a step cost nothing', async (t) => {
-  tune(t, true, { sliceSteps: 8 })
+  overrideChecks(t, true, { sliceSteps: 8 })
   const doneInOneSlice = (keyBytes: number): number => {
     let done = 0
     const slices = new Slices()

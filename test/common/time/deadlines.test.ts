@@ -1,13 +1,13 @@
 import fc from 'fast-check'
 import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
-import { Deadlines, type Timed } from '../../../lib/common/time/deadlines.js'
-import { holds } from '../../fixtures/holds.js'
+import { Deadlines, type DeadlineItem } from '../../../lib/common/time/deadlines.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
-class Item implements Timed {
+class Item implements DeadlineItem {
   readonly dueAt: number
-  previousTimed: Timed | undefined
-  nextTimed: Timed | undefined
+  previousTimed: DeadlineItem | undefined
+  nextTimed: DeadlineItem | undefined
 
   constructor(dueAt: number) {
     this.dueAt = dueAt
@@ -51,7 +51,7 @@ t.test('each item is reported once when it is due, earliest first, unless it was
     fc.record({ remove: fc.nat(50) }),
     fc.record({ wait: fc.nat(1_000) }),
   )
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
       const reported: Item[] = []
       const { clock, deadlines } = newDeadlines((item) => reported.push(item))

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { diagnose, shortNames } from '../../../lib/dashboard/data/diagnosis.js'
+import { diagnose, createNameShortener } from '../../../lib/dashboard/data/diagnosis.js'
 import type { PeerRow, MembershipUpdateRow } from '../../../lib/http/live/protocol.js'
 
 /** Creates a row of the peers table, with default values. */
@@ -104,7 +104,7 @@ t.test('messages escape invisible characters in names', async (t) => {
 })
 
 t.test('names are shortened to the port if all peers share a host', async (t) => {
-  t.equal(shortNames(['127.0.0.1:1', '127.0.0.1:2'])('127.0.0.1:2'), ':2')
-  t.equal(shortNames(['[::1]:1', '[::1]:2'])('[::1]:2'), ':2')
-  t.equal(shortNames(['10.0.0.1:1', '10.0.0.2:1'])('10.0.0.2:1'), '10.0.0.2:1')
+  t.equal(createNameShortener(['127.0.0.1:1', '127.0.0.1:2'])('127.0.0.1:2'), ':2')
+  t.equal(createNameShortener(['[::1]:1', '[::1]:2'])('[::1]:2'), ':2')
+  t.equal(createNameShortener(['10.0.0.1:1', '10.0.0.2:1'])('10.0.0.2:1'), '10.0.0.2:1')
 })

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Cluster, counter, keysOf, type Member, openedTwice, type Place } from '../fixtures/cluster.js'
 
 const neighbour = keysOf(10_000).find((key) => shardOf(key) === shardOf('tea'))!
@@ -92,7 +92,7 @@ for (const [name, stop] of Object.entries(stops)) {
     await add()
     const hung = Promise.allSettled([entities.get('tea').hang()])
     await cluster.sim.run(10)
-    await warningsOf(() => cluster.until(stop(cluster.members[owner]!)))
+    await captureWarnings(() => cluster.until(stop(cluster.members[owner]!)))
     t.strictSame(await add(), [2, 2])
     t.match(await hung, [{ reason: { code: 'ERR_PEER_LOST', maybeExecuted: true } }])
   })
@@ -119,7 +119,7 @@ for (const layer of ['work', 'entities'] as const) {
   ] as const) {
     t.test(`a ${hookMs} ms close hook in ${layer}.stop({ grace: 0 }) leaves the state ${state}`, async (t) => {
       const host = await hostWithHook(hookMs)
-      const warnings = await warningsOf(() => host.cluster.until(host[layer].stop({ grace: 0 })))
+      const warnings = await captureWarnings(() => host.cluster.until(host[layer].stop({ grace: 0 })))
       t.equal(warnings.length, warned.length)
       t.match(warnings, warned)
       const successor = host.cluster.add()
@@ -132,7 +132,7 @@ for (const layer of ['work', 'entities'] as const) {
 t.test('an abandoned close hook causes a warning, both on peer.stop() and on an idle close', async (t) => {
   const [stopping, idle] = [await hostWithHook(60_000), await hostWithHook(60_000, 1_000)]
   for (const run of [() => stopping.cluster.until(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
-    t.match(await warningsOf(run), [/a hook of "doc" was abandoned/])
+    t.match(await captureWarnings(run), [/a hook of "doc" was abandoned/])
   }
 })
 
@@ -151,7 +151,7 @@ const hookRemedies: Record<string, [stop: (host: HookHost) => Promise<unknown>, 
 for (const [name, [stop, remedy]] of Object.entries(hookRemedies)) {
   t.test(`the warning about an abandoned hook names the limit that applies to ${name}`, async (t) => {
     const host = await hostWithHook(60_000)
-    t.match(await warningsOf(() => host.cluster.until(stop(host))), [remedy])
+    t.match(await captureWarnings(() => host.cluster.until(stop(host))), [remedy])
   })
 }
 
@@ -174,7 +174,7 @@ for (const layer of ['peer', 'work', 'entities'] as const) {
       const cluster = await Cluster.of(counter, { peers: 1 })
       void Promise.allSettled([cluster.at(0).get('tea').add(methodMs)])
       await cluster.sim.run(10)
-      const warnings = await warningsOf(() => cluster.until(cluster.members[0]![layer].stop({ grace: 1_000 })))
+      const warnings = await captureWarnings(() => cluster.until(cluster.members[0]![layer].stop({ grace: 1_000 })))
       t.strictSame(warnings, methodMs < 1_000 ? [] : [warning])
     }
   })
@@ -183,7 +183,7 @@ for (const layer of ['peer', 'work', 'entities'] as const) {
 t.test('a method that is abandoned after its timeout causes a warning', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).hang())
-  t.match(await warningsOf(() => cluster.sim.run(31_000)), [/a method of "counter" was abandoned.*finish sooner/])
+  t.match(await captureWarnings(() => cluster.sim.run(31_000)), [/a method of "counter" was abandoned.*finish sooner/])
 })
 
 /** Creates a single host for an entity type with large results and events, and a second peer that only makes calls. */

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
-import { EngineOwnership, type EngineDeps } from '../../../lib/entities/store/engine-ownership.js'
+import { EngineOwnership, type EngineOwnershipDeps } from '../../../lib/entities/store/engine-ownership.js'
 import { decodeState, encodeOwner, encodeState, getGroupNames } from '../../../lib/entities/store/formats.js'
 import type { HostLease } from '../../../lib/entities/store/lease.js'
 import type { StoredState, StoreEvents } from '../../../lib/entities/store/store.js'
@@ -22,7 +22,7 @@ async function shard() {
   const values = queue.engine.values!
   const events = { superseded: () => undefined } as Partial<StoreEvents> as StoreEvents
   const writes = new Semaphore({})
-  const deps: EngineDeps = { clock: systemClock, values, writes, groups, events, failed: () => undefined }
+  const deps: EngineOwnershipDeps = { clock: systemClock, values, writes, groups, events, onError: () => undefined }
   let [token, revision] = [0, 0]
   const take = async (): Promise<EngineOwnership> => {
     revision = (await values.replace(groups.owners, '0', revision, encodeOwner({ token: ++token, lease: 'any' })))!

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
 import { long } from '../../fixtures/long.js'
 
@@ -84,7 +84,7 @@ t.test('warns if the shutdown times out before the handoff completes', async (t)
   await cluster.until(cluster.add().peer.joined())
   await cluster.sim.run(2_000)
   const stop = () => cluster.members[0]!.peer.stop({ timeoutMS: 2_000 }).catch(() => undefined)
-  t.match(await warningsOf(() => cluster.until(stop())), [/stopped before handing off \d+ states of text/])
+  t.match(await captureWarnings(() => cluster.until(stop())), [/stopped before handing off \d+ states of text/])
 })
 
 t.test('no state is lost when peers join and leave concurrently', async (t) => {

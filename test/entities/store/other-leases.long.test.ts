@@ -8,11 +8,11 @@ import { deferred } from '../../../lib/common/async/wait.js'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../../queue/fixtures/postgres.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 4
 
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: (entity) => ++entity.state.n } })

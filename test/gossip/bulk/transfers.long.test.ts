@@ -2,11 +2,11 @@ import t from 'tap'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import type { Telepathine } from '../../../lib/index.js'
 import { present, loadRelease } from '../../../simulation/release.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { firstRelease, releasedPackage, releases } from '../../fixtures/release.js'
 import { Arrivals, formed, range, runUntil, throttle } from '../fixtures/narrow.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const text = 'x'.repeat(1_000)
 const size = 4

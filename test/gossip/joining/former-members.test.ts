@@ -45,7 +45,7 @@ for (const listed of [[0, 2], [2], []]) {
       await service.run(6_000)
       void service.peers[1]!.peer.stop()
       await service.run(3_000)
-      service.peers[1]!.renew().start()
+      service.peers[1]!.recreate().start()
       await service.run(6_000)
       t.equal(service.sizes[0], isSeed ? 1 : 2)
     },

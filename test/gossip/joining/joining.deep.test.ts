@@ -1,8 +1,8 @@
 import t from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { explore, rules, type Rules } from './fixtures/model.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /**
  * Returns all seed layouts in which each peer lists any subset of the other two. The rules are symmetric, so layouts

@@ -1,12 +1,12 @@
 import t from 'tap'
 import { loadRelease } from '../../../simulation/release.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { besideReleases, releasedPackage } from '../../fixtures/release.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { mixedClusterReleases, releasedPackage } from '../../fixtures/release.js'
 import { Cluster, Peer } from '../fixtures/cluster.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`a peer that joins a ${version} cluster reports joined only once it has all keys`, async (t) => {
     const { Gossip, defaultConfig } = await loadRelease(await releasedPackage(commit))
     for (const streamBytesPerMs of [100_000, 20]) {

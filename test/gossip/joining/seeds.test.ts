@@ -105,7 +105,7 @@ t.test('an address is no longer dialed once no seed lists it', async (t) => {
   t.strictSame(new Set(names(2_000)), new Set([nameOf(2)]))
   seeds.list('b:9000', [], 2_000)
   t.strictSame([names(60_000), seeds.nextWake], [[], Infinity])
-  t.strictSame(seeds.dropped, new Set([nameOf(1), nameOf(2)]))
+  t.strictSame(seeds.removedAddresses, new Set([nameOf(1), nameOf(2)]))
 })
 
 t.test('a host name is replaced by its addresses, unless it is the name of a peer', async (t) => {

@@ -3,7 +3,7 @@ import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Reader } from '../../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
 import { Simulation } from '../../../simulation/index.js'
-import { tune } from '../../fixtures/checks.js'
+import { overrideChecks } from '../../fixtures/checks.js'
 import { seeded } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { dropsOf, from, isWhole } from '../fixtures/refusals.js'
@@ -55,7 +55,7 @@ function pausesOf(times: readonly number[]): number[] {
 
 for (const size of [3, 7]) {
   t.test(`each of ${size} idle peers wakes only for its heartbeats, even after a member has left`, async (t) => {
-    tune(t, true)
+    overrideChecks(t, true)
     const cluster = idleCluster(size + 1)
     const before = wakesIn(cluster, 30)
     cluster.peers[size]!.leave()
@@ -99,7 +99,7 @@ t.test('a peer exits idle mode after a write, or while a heartbeat is overdue', 
 })
 
 t.test('the self-check detects pending work that idle mode would skip', async (t) => {
-  tune(t, true)
+  overrideChecks(t, true)
   const cluster = idleCluster(3)
   const { gossip } = cluster.peers[1]!
   untilResting(cluster, cluster.peers[1]!)

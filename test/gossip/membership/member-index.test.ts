@@ -4,7 +4,7 @@ import t from 'tap'
 import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
 import { MemberIndex } from '../../../lib/gossip/membership/member-index.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { nameOf } from '../fixtures/members.js'
 
 /** Creates a member with one of only a few ring positions and ID hashes, so that most members collide. */
@@ -15,7 +15,7 @@ const crowded = (i: number): Member => {
 
 t.test('finds exactly the current members by name and id, despite collisions', async () => {
   const steps = fc.array(fc.record({ who: fc.nat(60), adds: fc.boolean() }), { maxLength: 200 })
-  holds(
+  assertProperty(
     fc.property(steps, fc.boolean(), (steps, collide) => {
       const members = Array.from({ length: 61 }, (_, i) =>
         collide ? crowded(i) : new Member(getIdentity(nameOf(i), 1)),

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { PhiAccrualDetector, zScoreToPhi } from '../../../lib/gossip/membership/phi.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 /**
  * Computes -log10 of the upper tail of the normal distribution with Simpson's rule. The peak is factored out to prevent
@@ -33,7 +33,7 @@ t.test('zScoreToPhi matches the normal distribution to six digits, for large dev
 
 t.test('phi never decreases while no heartbeat arrives', async () => {
   const intervals = fc.array(fc.integer({ min: 1, max: 3_000 }), { maxLength: 150 })
-  holds(
+  assertProperty(
     fc.property(intervals, fc.nat(20_000), fc.nat(20_000), (intervals, a, b) => {
       const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
       let now = 0
@@ -47,7 +47,7 @@ t.test('phi never decreases while no heartbeat arrives', async () => {
 
 t.test('phi reaches the threshold at the deadline', async () => {
   const intervals = fc.array(fc.integer({ min: 1, max: 3_000 }), { maxLength: 150 })
-  holds(
+  assertProperty(
     fc.property(intervals, fc.double({ min: 0.5, max: 300, noNaN: true }), (intervals, threshold) => {
       const detector = new PhiAccrualDetector({ firstIntervalMs: 500, acceptablePauseMs: 100 })
       let now = 0

@@ -4,7 +4,7 @@ import t from 'tap'
 import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
 import { Ring, type Arc } from '../../../lib/gossip/membership/ring.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
 const everybody = Array.from({ length: 300 }, (_, i) => stranger(nameOf(i)))
@@ -45,7 +45,7 @@ function broadcast(
 }
 
 t.test('arcs that exclude some members reach each remaining member exactly once', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 9 }), fc.array(fc.nat()), (members, which, count, picks) => {
       const [origin, ...others] = members as [Member, ...Member[]]
       const ring = ringOf(which, members)
@@ -56,7 +56,7 @@ t.test('arcs that exclude some members reach each remaining member exactly once'
           ? [head]
           : [head, ...ring.arcs(head, until, count, all).flatMap(covered)]
       const arcs = ring.arcs(origin, origin.identity.positions[which], count, isKept)
-      const reached = arcs.flatMap((arc) => ring.without(arc, excluded, isKept)).flatMap(covered)
+      const reached = arcs.flatMap((arc) => ring.excludeFromArc(arc, excluded, isKept)).flatMap(covered)
       const names = (list: Member[]): string[] => list.map(({ name }) => name).sort()
       assert.deepEqual(names(reached), names(others.filter(isKept)))
     }),
@@ -64,7 +64,7 @@ t.test('arcs that exclude some members reach each remaining member exactly once'
 })
 
 t.test('a broadcast reaches every other member exactly once, on either ring, with any number of arcs', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), fc.nat(), (members, which, arcs, pick) => {
       const origin = members[pick % members.length] as Member
       const ring = ringOf(which, members)
@@ -88,7 +88,7 @@ t.test('a broadcast needs a logarithmic number of hops', async (t) => {
 })
 
 t.test('a broadcast from a member that is not on the ring reaches all others', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), (members, which, arcs) => {
       const [origin, ...others] = members as [Member, ...Member[]]
       const ring = ringOf(which, others)
@@ -98,7 +98,7 @@ t.test('a broadcast from a member that is not on the ring reaches all others', a
 })
 
 t.test('unreachable members do not prevent a broadcast from reaching the others', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), fc.func(fc.boolean()), (members, which, arcs, coin) => {
       const [origin] = members as [Member]
       const ring = ringOf(which, members)
@@ -111,7 +111,7 @@ t.test('unreachable members do not prevent a broadcast from reaching the others'
 })
 
 t.test('an arc has an unreachable head only if all its members are unreachable', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), fc.func(fc.boolean()), (members, which, count, coin) => {
       const [origin] = members as [Member]
       const ring = ringOf(which, members)
@@ -147,7 +147,7 @@ t.test('members with equal positions are ordered by name', async (t) => {
 })
 
 t.test('a broadcast neither loops nor floods when members have different views of the ring', async () => {
-  holds(
+  assertProperty(
     fc.property(
       some,
       which,
@@ -173,7 +173,7 @@ t.test('a broadcast neither loops nor floods when members have different views o
 })
 
 t.test('following and preceding are inverses of each other', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 12 }), (members, which, count) => {
       const ring = ringOf(which, members)
       for (const member of members) {
@@ -190,7 +190,7 @@ t.test('following and preceding are inverses of each other', async () => {
 })
 
 t.test('members are ordered by position, regardless of the order of additions and removals', async () => {
-  holds(
+  assertProperty(
     fc.property(some, which, fc.array(fc.nat()), (members, which, leaving) => {
       const ring = ringOf(which, members)
       const left = new Set(members)

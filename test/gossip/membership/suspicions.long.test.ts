@@ -1,10 +1,10 @@
 import t from 'tap'
 import { Simulation } from '../../../simulation/index.js'
 import { present, loadRelease } from '../../../simulation/release.js'
-import { besideReleases, releasedPackage } from '../../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage } from '../../fixtures/release.js'
 import { dropsOf, from, isWhole, refuseAll } from '../fixtures/refusals.js'
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   /** Creates a cluster in which peers 0, 1 and 2 run the earlier release. */
   const formed = async (): Promise<Simulation> => {
     const release = await loadRelease(await releasedPackage(commit))

@@ -4,7 +4,7 @@ import t from 'tap'
 import { FlowControl } from '../../../lib/gossip/replication/flow.js'
 import type { Telepathine } from '../../../lib/index.js'
 import { Simulation } from '../../../simulation/index.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { long } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
@@ -124,7 +124,7 @@ t.test("a peer whose rate has never dropped does not adopt a slow partner's rate
 
 t.test('partners share the total rate by demand, and the total stays the same', async () => {
   const bytes = fc.integer({ min: 10_000, max: 100 * mega })
-  holds(
+  assertProperty(
     fc.property(bytes, bytes, bytes, bytes, (beforeA, beforeB, madeA, madeB) => {
       const [a, b] = [slowed(beforeA), slowed(beforeB)]
       const now = 60_000
@@ -178,7 +178,7 @@ t.test('the bytes sent never exceed the rate limit by more than one burst and on
     maxLength: 300,
     size: 'max',
   })
-  holds(
+  assertProperty(
     fc.property(sends, fc.integer({ min: 10_000, max: 4 * mega }), (sends, bytesPerSecond) => {
       const flow = slowed(bytesPerSecond)
       const burst = Math.max(16 << 10, flow.rate / 10)

@@ -55,7 +55,7 @@ t.test('a broadcast of known entries delays a repair only if an earlier release 
     const member = new Member(getIdentity('127.0.0.1:1', 1))
     const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { onBroadcast: () => undefined } }
     const repeated = { member, gap: false, advanced: false, reached: 5, latest: 9 }
-    new GapDetector(deps as never).expectMore(repeated as never, 'stream', 0)
+    new GapDetector(deps as never).expectMoreEntries(repeated as never, 'stream', 0)
     return member.isIncoming(1)
   }
   t.strictSame([isIncoming(false), isIncoming(true)], [false, true])

@@ -7,7 +7,7 @@ import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Message, readHeader } from '../../../lib/gossip/wire/message.js'
 import { openMessage, Outbox } from '../../../lib/gossip/replication/outbox.js'
 import { sealOverheadBytes } from '../../../lib/net/auth/seal.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { Home, nameOf } from '../fixtures/members.js'
 
 class Office {
@@ -78,7 +78,7 @@ t.test('a message header identifies its sender', async (t) => {
 t.test('a datagram decodes unchanged, and is rejected if any byte is modified', async () => {
   const { home, outbox } = new Office()
   const body = fc.uint8Array({ minLength: 1, maxLength: 200 })
-  holds(
+  assertProperty(
     fc.property(body, fc.nat(10), fc.nat(), fc.integer({ min: 1, max: 255 }), (body, cut, place, change) => {
       outbox.datagram('news', nameOf(1), [body.subarray(0, cut), body.subarray(cut)])
       const bytes = new Uint8Array(Buffer.concat(home.effects.take().sends[0]?.parts ?? []))

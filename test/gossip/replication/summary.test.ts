@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Summary } from '../../../lib/gossip/replication/summary.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { nameOf, stranger, type Speaker } from '../fixtures/members.js'
 
 const all = (): boolean => true
@@ -26,7 +26,7 @@ t.test('the summary depends on the versions, not on the order of changes', async
   const moves = fc.array(fc.record({ who: fc.nat(2), by: fc.integer({ min: 1, max: 2 ** 40 }), look: fc.boolean() }), {
     maxLength: 50,
   })
-  holds(
+  assertProperty(
     fc.property(moves, (moves) => {
       const summary = new Summary()
       const members = trio()
@@ -43,7 +43,7 @@ t.test('the summary depends on the versions, not on the order of changes', async
 
 t.test('different states have different 48-bit summaries', async () => {
   const versions = fc.array(fc.nat(1_000), { minLength: 3, maxLength: 3 })
-  holds(
+  assertProperty(
     fc.property(versions, versions, (a, b) => {
       const [one, other] = [numberOf(a), numberOf(b)]
       assert.ok(Number.isSafeInteger(one) && one >= 0 && one < 2 ** 48)

@@ -10,7 +10,7 @@ import type { Signer } from '../../../lib/gossip/signing/signature-provider.js'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import { viewValue } from '../../../lib/gossip/state/value-heap.js'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { bytesOf, nameOf, textOf } from '../fixtures/members.js'
 import { graceMs, Holder, Owner } from '../fixtures/relay.js'
 import { long } from '../../fixtures/long.js'
@@ -178,7 +178,7 @@ for (const [what, attack] of Object.entries(attacks)) {
 t.test('a joining peer treats a relayed report that a peer left or died as unproven', async (t) => {
   for (const how of ['left', 'dead'] as const) {
     const scene = new Scene(true)
-    LivenessState.raiseBeat(scene.loot, 2 ** 40)
+    LivenessState.raiseHeartbeat(scene.loot, 2 ** 40)
     LivenessState.markStopped(scene.loot, how, now)
     scene.newcomer.take(scene.passOn(0), now, nameOfHostile)
     t.equal(scene.newcomer.owner?.state, 'dead', 'not left, so that a heartbeat can revive it')
@@ -256,7 +256,7 @@ t.test('a peer accepts a report of its own higher incarnation only if it is sign
 
 long('signed entries pass through a chain of relays, however they are batched or split', async () => {
   const write = fc.record({ key: fc.nat(30), what: fc.constantFrom('set', 'delete', 'say', 'timed', 'many') })
-  holds(
+  assertProperty(
     fc.property(fc.array(write, { maxLength: 60 }), fc.infiniteStream(fc.nat(9)), (writes, dice) => {
       const owner = new Owner({}, new VirtualSignatureProvider(nameOfOwner))
       const relays = [1, 2, 3].map((i) => new Holder(i, {}, new VirtualSignatureProvider(nameOf(i))))

@@ -8,11 +8,11 @@ import {
   treeDepth,
   leafPrefix,
   MerkleTree,
-  siblingsBelow,
+  countSiblingsBelow,
 } from '../../../lib/gossip/signing/merkle.js'
 import { hashBytes } from '../../../lib/gossip/signing/signature-provider.js'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const provider = new VirtualSignatureProvider('tree')
 const leafOf = (i: number): Uint8Array => provider.hash(Uint8Array.of(0, i & 255, i >> 8), new Uint8Array(0))
@@ -35,7 +35,7 @@ function written(count: number, picked: readonly number[]): { bytes: Uint8Array;
 }
 
 t.test('the audit paths of any set of leaves lead to the root and can be fully reconstructed', async () => {
-  holds(
+  assertProperty(
     fc.property(some, ({ count, picked }) => {
       const { bytes, tree } = written(count, picked)
       const reader = new Reader(bytes)
@@ -44,7 +44,7 @@ t.test('the audit paths of any set of leaves lead to the root and can be fully r
         assert.ok(paths.read(reader, index, leafOf(index), provider))
         assert.ok(areEqual(paths.root, tree.root))
         assert.deepEqual(paths.siblings, tree.siblings(index))
-        assert.equal(paths.siblings.length, siblingsBelow(treeDepth(count), index, count))
+        assert.equal(paths.siblings.length, countSiblingsBelow(treeDepth(count), index, count))
       }
       assert.equal(reader.left, 0)
       const passing = new Reader(bytes)
@@ -56,7 +56,7 @@ t.test('the audit paths of any set of leaves lead to the root and can be fully r
 })
 
 t.test('a modified leaf or sibling produces a different root', async () => {
-  holds(
+  assertProperty(
     fc.property(some, fc.nat(), fc.nat(), ({ count, picked }, which, where) => {
       const { bytes, tree } = written(count, picked)
       const forged = which % picked.length

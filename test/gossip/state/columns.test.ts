@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Column, FloatColumn } from '../../../lib/gossip/state/columns.js'
-import { tune } from '../../fixtures/checks.js'
-import { holds } from '../../fixtures/holds.js'
+import { overrideChecks } from '../../fixtures/checks.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('a column retains every cell that is set, regardless of its initial capacity', async (t) => {
-  tune(t, true, { pageBits: 4 })
+  overrideChecks(t, true, { pageBits: 4 })
   for (const column of [new Column(0), new Column(8), new Column(40), new FloatColumn(0), new FloatColumn(40)]) {
     const indexes = [...Array.from({ length: 200 }, (_, i) => i), 5_000]
     for (const index of indexes) column.set(index, index + 1)
@@ -19,7 +19,7 @@ t.test('a column retains every cell that is set, regardless of its initial capac
 })
 
 t.test('indexOf finds a value in any range, across pages and beyond the allocated capacity', async (t) => {
-  tune(t, true, { pageBits: 4 })
+  overrideChecks(t, true, { pageBits: 4 })
   const column = new Column(0)
   const cells = [0, 15, 16, 34, 70]
   for (const index of cells) column.set(index, 7)
@@ -48,9 +48,9 @@ t.test('a column keeps its type and grows again after it has freed memory', asyn
 })
 
 t.test('a column behaves like an unbounded array across page boundaries', async (t) => {
-  tune(t, true, { pageBits: 2 })
+  overrideChecks(t, true, { pageBits: 2 })
   const step = fc.tuple(fc.constantFrom('set', 'set', 'add', 'truncate'), fc.nat(19), fc.integer({ min: 1, max: 9 }))
-  holds(
+  assertProperty(
     fc.property(fc.nat(11), fc.array(step, { size: 'medium' }), (firstLength, steps) => {
       const [column, model] = [new Column(firstLength), Array.from({ length: 24 }, () => 0)]
       for (const [what, index, value] of steps) {

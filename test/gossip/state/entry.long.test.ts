@@ -2,10 +2,10 @@ import t, { type Test } from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { mixedReleases, loadRelease } from '../../../simulation/release.js'
 import { Simulation } from '../../../simulation/simulation.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { besideReleases, firstRelease, type PublishedRelease, releasedPackage } from '../../fixtures/release.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { mixedClusterReleases, firstRelease, type PublishedRelease, releasedPackage } from '../../fixtures/release.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /**
  * Peers on two releases join, stall and send events with `newcomers: false` over a lossy network. The simulator's
@@ -65,7 +65,7 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
   }
 }
 
-for (const release of besideReleases) {
+for (const release of mixedClusterReleases) {
   t.test(`events with newcomers: false reach all existing members alongside peers on ${release.version}`, (t) =>
     sayToPresentPeers(t, release),
   )

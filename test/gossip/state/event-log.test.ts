@@ -5,7 +5,7 @@ import { entryOverheadBytes } from '../../../lib/gossip/config.js'
 import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
 import { EventLog } from '../../../lib/gossip/state/event-log.js'
 import { copyValue, viewValue } from '../../../lib/gossip/state/value-heap.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
 import { long } from '../../fixtures/long.js'
 
@@ -90,7 +90,7 @@ long('events are read in order with their values after others were dropped, expi
     size: fc.oneof(fc.nat(3), fc.nat(300)),
     time: fc.nat(1_000),
   })
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 30 }), fc.nat(3_000), (steps, from) => {
       const model = new Model()
       for (const { what, count, size, time } of steps) {
@@ -116,7 +116,7 @@ t.test("a few events do not keep a large message's buffer in memory", async (t) 
     log.endMessage()
   }
   t.ok(memory() <= 64 << 10)
-  const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
+  const buffers = new Set(log.getEntriesByKind(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
   t.equal(buffers.size, 1, 'those of several messages share a block')
   const whole = new EventLog()
   for (let i = 0; i < 500; i++) {
@@ -133,7 +133,7 @@ t.test('long-lived events do not retain the memory of their expired neighbors', 
     log.append(new Entry(Kind.event, 'e', i + 1, i % 100 === 0 ? Infinity : 10), value, 0, value.length)
   }
   log.expire(10)
-  const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
+  const buffers = new Set(log.getEntriesByKind(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
   const held = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)
   t.ok(held <= 10_000 + (64 << 10), `${held} bytes are held for 10 values of 1,000`)
 })
@@ -145,7 +145,7 @@ t.test('retained memory stays close to the accounted size, whatever else the mes
       log.appendReceived(new Entry(Kind.event, 'event', version, Infinity), new Uint8Array(58_000), 0, 58_000 * share)
       log.endMessage()
     }
-    const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
+    const buffers = new Set(log.getEntriesByKind(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
     const held = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)
     t.ok(held < 1.4 * log.bytes, `${held} bytes for ${log.bytes}, at a share of ${share}`)
   }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Expiry, type Timer, type TimerOwner } from '../../../lib/gossip/state/expiry.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
 
 const expired: Timer[] = []
@@ -19,7 +19,7 @@ t.test('every entry expires once, in order, never early and at most 16 ms late',
     fc.record({ do: fc.constant('drop' as const), pick: fc.nat() }),
     fc.record({ do: fc.constant('wait' as const), ms: fc.nat(300) }),
   )
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 200, size: 'max' }), (steps) => {
       const expiry = new Expiry()
       const held = new Set<Timer>()

@@ -7,8 +7,8 @@ import { Slices } from '../../../lib/common/pure/slices.js'
 import { maxWireKeyBytes } from '../../../lib/gossip/config.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
 import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
-import { tune } from '../../fixtures/checks.js'
-import { holds } from '../../fixtures/holds.js'
+import { overrideChecks } from '../../fixtures/checks.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { bytesOf } from '../fixtures/members.js'
 import { long } from '../../fixtures/long.js'
 
@@ -86,9 +86,9 @@ t.test('adding a key as bytes or as a string yields the same row, including for 
 })
 
 t.test('keys that span page boundaries stay intact, even when they are moved', async (t) => {
-  tune(t, true, { pageBits: 3, minDeletedBytes: 0 })
+  overrideChecks(t, true, { pageBits: 3, minDeletedBytes: 0 })
   const text = fc.string({ unit: fc.constantFrom('a', 'b', 'é', '😀'), maxLength: 40, size: 'max' })
-  holds(
+  assertProperty(
     fc.property(fc.uniqueArray(fc.tuple(text, fc.nat(3)), { selector: ([key]) => key, size: 'medium' }), (keys) => {
       const index = indexOf(7)
       for (const [key, n] of keys) {
@@ -158,10 +158,10 @@ t.test('iteration with withLater: false visits exactly the original keys despite
 })
 
 long('keys, columns and iterators match a Set between the slices of a compaction', async (t) => {
-  tune(t, true, { sliceSteps: 2, minDeletedBytes: 0, pageBits: 3 })
+  overrideChecks(t, true, { sliceSteps: 2, minDeletedBytes: 0, pageBits: 3 })
   const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
   let gaps = 0
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 300, size: 'max' }), (steps) => {
       const [set, slices, column] = [new Set<string>(), new Slices(), [] as string[]]
       let moves = 0
@@ -198,7 +198,7 @@ long('keys, columns and iterators match a Set between the slices of a compaction
 })
 
 t.test('the number of deleted rows stays bounded even if the caller never yields to the event loop', async (t) => {
-  tune(t, true, { sliceSteps: 2 })
+  overrideChecks(t, true, { sliceSteps: 2 })
   const index = indexOf(7)
   for (let i = 0; i < 5_000; i++) {
     index.add(String(i))
@@ -208,7 +208,7 @@ t.test('the number of deleted rows stays bounded even if the caller never yields
 })
 
 t.test('no single change or slice reads many rows while an index grows and shrinks', async (t) => {
-  tune(t, false, { sliceSteps: 1 })
+  overrideChecks(t, false, { sliceSteps: 1 })
   const { at } = Column.prototype
   t.teardown(() => (Column.prototype.at = at))
   let reads = 0
@@ -232,7 +232,7 @@ t.test('no single change or slice reads many rows while an index grows and shrin
 })
 
 t.test('keys are found while rehashes and compactions overlap', async (t) => {
-  tune(t, false, { sliceSteps: 1, maintenanceRows: 8, minDeletedBytes: 0, pageBits: 6 })
+  overrideChecks(t, false, { sliceSteps: 1, maintenanceRows: 8, minDeletedBytes: 0, pageBits: 6 })
   const [random, set, slices] = [seededRandom(1), new Set<string>(), new Slices()]
   const index = new KeyIndex(7, { moveRow: () => {}, truncateRows: () => {} }, slices)
   for (let i = 0; i < 40_000; i++) {

@@ -12,7 +12,7 @@ import { LocalKeyLog } from '../../../lib/gossip/state/local-key-log.js'
 import { needsResync } from '../../../lib/gossip/state/resync.js'
 import { skipRecords } from '../../../lib/gossip/wire/records.js'
 import { viewValue } from '../../../lib/gossip/state/value-heap.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { bytesOf, textOf, Witness, type Told } from '../fixtures/members.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
 import { World } from '../../fixtures/world.js'
@@ -171,7 +171,7 @@ t.test('records stay within the byte budget, and none is beyond the reported ver
     size: fc.nat(300),
   })
   const before = fc.nat(20)
-  holds(
+  assertProperty(
     fc.property(fc.array(word, { maxLength: 40 }), fc.nat(40), fc.nat(900), before, (words, from, budget, before) => {
       const owner = new Held()
       for (const { kind, key, size } of words)
@@ -209,7 +209,7 @@ t.test('deltas of any size transfer the whole log in order', async () => {
     key: fc.nat(6),
     size: fc.nat(100),
   })
-  holds(
+  assertProperty(
     fc.property(fc.array(word, { maxLength: 40 }), fc.integer({ min: 1, max: 500 }), (words, budget) => {
       const [owner, other] = [new Held(), new Held()]
       for (const { kind, key, size } of words)
@@ -243,7 +243,7 @@ t.test('events beyond maxEventBytes are dropped oldest first, and lagging replic
 })
 
 t.test('a replica enforces its own maxEventBytes', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.array(fc.nat(200), { maxLength: 60 }), (sizes) => {
       const [owner, other] = [new Held(), new Held({ maxEventBytes: 1_000 })]
       for (const size of sizes) {
@@ -669,7 +669,7 @@ t.test('skipRecords ends at the same byte as readRecords', async () => {
     value: fc.uint8Array({ maxLength: 30 }),
     timed: fc.boolean(),
   })
-  holds(
+  assertProperty(
     fc.property(fc.array(word, { maxLength: 20 }), (words) => {
       const owner = new Held()
       for (const { kind, key, value, timed } of words) {
@@ -692,7 +692,7 @@ t.test('skipRecords ends at the same byte as readRecords', async () => {
 })
 
 t.test('records before a truncated one stay applied', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.integer({ min: 1, max: 10 }), fc.nat(200), (count, cut) => {
       const [owner, other] = [new Held(), new Held()]
       for (let i = 1; i <= count; i++) owner.set(`k${i}`, `v${i}`)
@@ -742,7 +742,7 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
       }
     }
   }
-  holds(fc.property(fc.array(step, { maxLength: 40 }), run), 500)
+  assertProperty(fc.property(fc.array(step, { maxLength: 40 }), run), 500)
   // Replay a missed deletion: a key that the resync doesn't send again must be treated as deleted.
   const missed = ['set', 'send', 'delete', 'wait', 'wait', 'wait', 'set', 'over', 'send', 'send']
   run(missed.map((what, i) => ({ what, key: what === 'send' ? 5 : i === 6 ? 1 : 0 })))

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { RowLog } from '../../../lib/gossip/state/row-log.js'
-import { tune } from '../../fixtures/checks.js'
+import { overrideChecks } from '../../fixtures/checks.js'
 
 function rowsOf(next: () => number): number[] {
   const rows = []
@@ -11,7 +11,7 @@ function rowsOf(next: () => number): number[] {
 }
 
 t.test('a removal moves few entries, and lookups and iteration stay correct during a sweep', async (t) => {
-  tune(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
+  overrideChecks(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
   const random = seededRandom(1)
   /** The position of each row, in log order. In this test, an entry's version equals its row. */
   const positions = new Map<number, number>()

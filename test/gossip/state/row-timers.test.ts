@@ -1,10 +1,10 @@
 import t from 'tap'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { RowTimers } from '../../../lib/gossip/state/row-timers.js'
-import { tune } from '../../fixtures/checks.js'
+import { overrideChecks } from '../../fixtures/checks.js'
 
 t.test('timers track their rows across pages when rows are moved or truncated', async (t) => {
-  tune(t, true, { pageBits: 2 })
+  overrideChecks(t, true, { pageBits: 2 })
   const [expiry, timers] = [new Expiry(), new RowTimers()]
   const held = (): number[][] =>
     Array.from({ length: 30 }, (_, row) => timers.at(row)).flatMap((timer) =>

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { Entry, Kind, type ValueChunk } from '../../../lib/gossip/state/entry.js'
 import { copyValue, ValueHeap, valueHeaderBytes, viewValue } from '../../../lib/gossip/state/value-heap.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const maxChunkBytes = 64 << 10
 
@@ -52,7 +52,7 @@ t.test('values stay intact through other changes, and use at most twice their si
     size: fc.oneof(fc.nat(20), fc.nat(200), fc.nat(3_000)),
     pick: fc.nat(),
   })
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 150, size: 'max' }), (steps) => {
       const model = new Model()
       for (const { put, size, pick } of steps) {

@@ -1,12 +1,12 @@
 import t from 'tap'
 import { runToCompletion } from '../../../lib/common/pure/slices.js'
-import { Fingerprints } from '../../../lib/gossip/tables/fingerprints.js'
+import { FingerprintSet } from '../../../lib/gossip/tables/fingerprints.js'
 import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 
-function fingerprintsOf(pairs: readonly (readonly number[])[]): Fingerprints {
+function fingerprintsOf(pairs: readonly (readonly number[])[]): FingerprintSet {
   const writer = new Writer()
   for (const number of pairs.flat()) writer.u32(number >>> 0)
-  const held = new Fingerprints(new Reader(writer.take()), 7)
+  const held = new FingerprintSet(new Reader(writer.take()), 7)
   runToCompletion(held.read())
   return held
 }

@@ -8,7 +8,7 @@ const withOption = { counterHandoff: true }
 
 /** Writes a share under the peer's writer ID, and returns that ID. */
 function add({ gossip }: Peer, now: number, stamp = 1): string {
-  const id = gossip.writerIds.use()
+  const id = gossip.writerIds.getOrAssignId()
   gossip.share(gossip.tables.open('C', 'views'), id, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, stamp), undefined, now)
   return id
 }
@@ -72,7 +72,7 @@ t.test('a peer that finds no heir reuses its ID after a restart', async (t) => {
   t.ok(beginStop(cluster, peer)() < 100)
   peer.start(2, [cluster.peers[0]!])
   cluster.until(() => peer.gossip.view.hasJoined, 5_000)
-  t.equal(peer.gossip.writerIds.use(), id)
+  t.equal(peer.gossip.writerIds.getOrAssignId(), id)
 })
 
 t.test('an heir that starts leaving before the IDs arrive passes them on', async (t) => {
@@ -117,7 +117,7 @@ t.test('a joining peer takes one spare, and only one of several joining peers ge
   const joiners = [cluster.add(), cluster.add(), cluster.add()].map((peer) => peer.start(1, [holder]))
   const ms = cluster.until(() => joiners.every(({ gossip }) => gossip.view.hasJoined), 5_000)
   t.ok(ms < 200, 'the others are told that none is left')
-  t.equal(joiners.filter(({ gossip }) => gossip.writerIds.use() === id).length, 1)
+  t.equal(joiners.filter(({ gossip }) => gossip.writerIds.getOrAssignId() === id).length, 1)
   t.strictSame(holder.keys(holder), [])
 })
 
@@ -132,7 +132,7 @@ t.test('a joining peer waits 2 s for an unresponsive holder, and switches to an 
   isDeaf = false
   holder.receive(stepFrom(joiner, Step.wantsId), 'stream', joiner.name)
   cluster.run(100)
-  t.equal(joiner.gossip.writerIds.use(), id)
+  t.equal(joiner.gossip.writerIds.getOrAssignId(), id)
 })
 
 t.test("a requested ID isn't used until its holder's tables have arrived", async (t) => {

@@ -52,7 +52,7 @@ t.test('rolling restarts that wait only for joined() lose nothing, and each tran
   }
   t.ok(Math.max(...costs) < 1.15 * 1_500 * 125, `${Math.min(...costs)} to ${Math.max(...costs)} bytes`)
   t.strictSame(
-    sim.peers.map((peer) => getPeerPort(peer).state.detail(peer.name)?.stateBytes).filter((n = 0) => n > 500),
+    sim.peers.map((peer) => getPeerPort(peer).state.getPeerDetails(peer.name)?.stateBytes).filter((n = 0) => n > 500),
     [],
   )
 })

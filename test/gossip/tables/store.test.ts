@@ -7,7 +7,7 @@ import { createWrite } from '../../../lib/gossip/tables/table.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { Simulation } from '../../../simulation/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { long } from '../../fixtures/long.js'
 
 const statsOf = (peer: Telepathine) => (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).stats
@@ -45,7 +45,7 @@ long('the oldest tombstones are evicted early, with a warning, when they exceed 
   const sim = new Simulation({ peers: 2, options: { maxSharedBytes: 400_000 } })
   const [a, b] = sim.peers.map((peer) => peer.map('m')) as [SharedMap, SharedMap]
   await sim.run(1_000)
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     for (let i = 0; i < 3_000; i++) {
       a.set(`key ${i}`, i)
       a.delete(`key ${i}`)

@@ -5,9 +5,9 @@ import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Gossip } from '../../../lib/gossip/gossip.js'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { EntryReader, EntryWriter } from '../../../lib/gossip/tables/stream.js'
-import { Buckets } from '../../../lib/gossip/tables/checksums.js'
+import { BucketSet } from '../../../lib/gossip/tables/checksums.js'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
 import { long } from '../../fixtures/long.js'
 
@@ -21,7 +21,7 @@ function peer(isSigned: boolean): Gossip {
 
 function streamOf(gossip: Gossip): Uint8Array {
   const writer = new Writer()
-  const all = new Buckets(new Uint8Array(512).fill(0xff))
+  const all = new BucketSet(new Uint8Array(512).fill(0xff))
   new EntryWriter(gossip.tables, all, () => false).write(writer, 1e9, 50)
   return writer.take()
 }
@@ -45,7 +45,7 @@ for (const isSigned of [false, true]) {
   })
 
   long(`corrupted entries are either rejected, or merged in a form that can be relayed${signed}`, async () => {
-    holds(
+    assertProperty(
       fc.property(fc.array(fc.tuple(fc.nat(stream.length - 1), fc.nat(255)), { maxLength: 4 }), (changes) => {
         const [bytes, receiver] = [stream.slice(), peer(isSigned)]
         for (const [at, byte] of changes) bytes[at] = byte
@@ -70,7 +70,7 @@ t.test('skipped entries use up a batch sooner if their keys are long', async (t)
     const record = Uint8Array.from([0, 0, 0, 0, 0, 0, 1, 0, 1])
     for (let i = 0; i < 1_000; i++) source.share(table, `${i}`.padEnd(keyLength), record, undefined, 0)
     let count = 0
-    const all = new Buckets(new Uint8Array(512).fill(0xff))
+    const all = new BucketSet(new Uint8Array(512).fill(0xff))
     new EntryWriter(source.tables, all, () => ++count > 0).write(new Writer(), 1e9, 0)
     return count
   }

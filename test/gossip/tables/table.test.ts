@@ -8,10 +8,10 @@ import { SmallTableKeys } from '../../../lib/gossip/tables/small-table-keys.js'
 import { RecordFlag, recordHeaderBytes, setFlags, writeTimestamp } from '../../../lib/gossip/tables/record.js'
 import { TableStore } from '../../../lib/gossip/tables/store.js'
 import { EntryReader, EntryWriter } from '../../../lib/gossip/tables/stream.js'
-import { Buckets } from '../../../lib/gossip/tables/checksums.js'
+import { BucketSet } from '../../../lib/gossip/tables/checksums.js'
 import { State, createWrite, type Table } from '../../../lib/gossip/tables/table.js'
 import { encodeText, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 /** A standalone table store, without a peer. */
 class Bench {
@@ -63,7 +63,7 @@ t.test('a table behaves like a Map, including iteration and TTLs, when its stora
   const periodMs = 20_000
   const before = { ...crossings }
   let shrunk = 0
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 250, size: 'max' }), (steps) => {
       const bench = new Bench()
       const subjects = ['a', 'b', 'c'].map((name) => ({
@@ -133,7 +133,7 @@ t.test('a transfer sends exactly the entries that existed at its start, even if 
   for (let i = 0; i < 20; i++) source.write(growing, `${i}`, i)
   for (let i = 0; i < 100; i++)
     source.write(shrinking, `${i}`, i % 5 === 0 ? i : undefined, i % 5 === 0 ? Infinity : 100)
-  const entries = new EntryWriter(source.store, new Buckets(new Uint8Array(512).fill(255)), () => false)
+  const entries = new EntryWriter(source.store, new BucketSet(new Uint8Array(512).fill(255)), () => false)
   const reader = new EntryReader(target.store, undefined)
   const forms = (): boolean[] => [growing, shrinking].map(({ index }) => index instanceof SmallTableKeys)
   t.strictSame(forms(), [true, false])

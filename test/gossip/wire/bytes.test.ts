@@ -3,8 +3,8 @@ import fc from 'fast-check'
 import t, { type Test } from 'tap'
 import { asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { copyBytes, Malformed, Reader, textLength, maxVarintBytes, Writer } from '../../../lib/gossip/wire/bytes.js'
-import { tune } from '../../fixtures/checks.js'
-import { holds } from '../../fixtures/holds.js'
+import { overrideChecks } from '../../fixtures/checks.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { varintLength } from '../fixtures/varint.js'
 import { long } from '../../fixtures/long.js'
 
@@ -62,7 +62,7 @@ t.test('values written in sequence are read in sequence', async () => {
     fc.record({ as: fc.constant('text' as const), value: anyText }),
     fc.record({ as: fc.constant('bytes' as const), value: fc.uint8Array({ maxLength: 100 }) }),
   )
-  holds(
+  assertProperty(
     fc.property(fc.array(item), (items) => {
       const bytes = written((writer) => {
         for (const item of items) {
@@ -83,7 +83,7 @@ t.test('values written in sequence are read in sequence', async () => {
 })
 
 long('valid text is encoded as UTF-8', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.string({ unit: 'binary', maxLength: 300 }), (text) => {
       const encoded = new TextEncoder().encode(text)
       assert.equal(textLength(text), encoded.length)
@@ -110,7 +110,7 @@ t.test('long strings that are decoded in several chunks round-trip', async (t) =
 })
 
 t.test('strings that share a cache slot are decoded correctly', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.array(fc.string({ maxLength: 3 }), { minLength: 50, maxLength: 300 }), (texts) => {
       const reader = new Reader(written((writer) => texts.forEach((text) => writer.text(text))))
       for (const text of texts) assert.equal(reader.text(100), text)
@@ -168,7 +168,7 @@ t.test('numbers above Number.MAX_SAFE_INTEGER are rejected', async (t) => {
 
 t.test('arbitrary bytes are either decoded or rejected, without reading past the end', async () => {
   const reads = fc.array(fc.constantFrom('u8', 'u32', 'u48', 'varint', 'text', 'bytes'))
-  holds(
+  assertProperty(
     fc.property(fc.uint8Array({ maxLength: 60 }), reads, fc.nat(60), (bytes, reads, end) => {
       const reader = new Reader(bytes, 0, Math.min(end, bytes.length))
       try {
@@ -197,7 +197,7 @@ t.test('a writer can be truncated, emptied and used again', async (t) => {
 })
 
 t.test('a writer does not keep a large buffer after lending it', async (t) => {
-  tune(t, false)
+  overrideChecks(t, false)
   const writer = new Writer()
   writer.raw(new Uint8Array(1 << 20))
   t.equal(writer.lend().length, 1 << 20)
@@ -208,7 +208,7 @@ t.test('a writer does not keep a large buffer after lending it', async (t) => {
 })
 
 t.test('copyBytes copies short and long ranges', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(200), fc.nat(200), (source, a, b) => {
       const [start, end] = [Math.min(a, b, source.length), Math.min(Math.max(a, b), source.length)]
       const target = new Uint8Array(300)

@@ -12,13 +12,13 @@ import {
   writeEntry,
   writeUnknownEntry,
 } from '../../../lib/gossip/wire/digest.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { varintLength } from '../fixtures/varint.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
 t.test('a digest entry round-trips and stays within its size bounds', async () => {
   const counter = fc.oneof(fc.nat(300), fc.integer({ min: 0, max: maxCounter }), fc.constant(maxCounter))
-  holds(
+  assertProperty(
     fc.property(fc.nat(500), counter, counter, fc.boolean(), fc.boolean(), (who, max, gc, incoming, alive) => {
       const member = stranger(nameOf(who))
       member.log.maxVersion = max

@@ -1,14 +1,14 @@
 import t from 'tap'
 import { Reader } from '../../../lib/gossip/wire/bytes.js'
-import { Reassembler } from '../../../lib/gossip/wire/pull.js'
+import { PullReassembler } from '../../../lib/gossip/wire/pull.js'
 
-function add(joiner: Reassembler, offset: number, content: string, hasMore: boolean): string | undefined {
+function add(joiner: PullReassembler, offset: number, content: string, hasMore: boolean): string | undefined {
   const batch = joiner.add({ token: 1, offset, hasMore }, new Reader(Buffer.from(content)))
   return batch && Buffer.from(batch.source.subarray(batch.at, batch.end)).toString()
 }
 
 t.test('parts are reassembled into a batch, even across the empty part that starts a window', async (t) => {
-  const joiner = new Reassembler(100)
+  const joiner = new PullReassembler(100)
   t.equal(add(joiner, 0, 'whole', false), 'whole')
   t.equal(add(joiner, 0, 'ab', true), undefined)
   t.equal(add(joiner, 2, '', true), undefined)
@@ -18,7 +18,7 @@ t.test('parts are reassembled into a batch, even across the empty part that star
 })
 
 t.test('a new batch replaces an unfinished one, and a part with the wrong offset discards the batch', async (t) => {
-  const joiner = new Reassembler(100)
+  const joiner = new PullReassembler(100)
   add(joiner, 0, 'old', true)
   add(joiner, 0, 'n', true)
   t.equal(add(joiner, 1, 'ew', false), 'new')
@@ -28,7 +28,7 @@ t.test('a new batch replaces an unfinished one, and a part with the wrong offset
 })
 
 t.test('a batch above the limit is rejected, and its memory is freed', async (t) => {
-  const joiner = new Reassembler(4)
+  const joiner = new PullReassembler(4)
   add(joiner, 0, 'abcd', true)
   t.throws(() => add(joiner, 4, 'e', true), /over the limit/)
   t.equal(joiner.bufferedBytes, 0)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { MembershipUpdates, maxOrphans } from '../../../lib/http/live/membership-updates.js'
+import { MembershipUpdates, maxRetainedMessages } from '../../../lib/http/live/membership-updates.js'
 
 function message(verdict: 'suspect' | 'dead' | 'alive', beat: number, at: number, incarnation = 1) {
   const by = verdict === 'alive' ? 'b:1' : 'c:1'
@@ -83,7 +83,7 @@ t.test('a row whose log is gone can still be refuted or replaced by a later mess
 
 t.test('the number of rows whose log is gone is limited', async (t) => {
   const scene = new Scene()
-  const many = Array.from({ length: maxOrphans + 10 }, (_, i) => ({
+  const many = Array.from({ length: maxRetainedMessages + 10 }, (_, i) => ({
     ...message('dead', 5, 0),
     id: `${i}`,
     by: `${i}:1`,
@@ -91,5 +91,5 @@ t.test('the number of rows whose log is gone is limited', async (t) => {
   scene.update(many, 0)
   t.equal(scene.rows.length, many.length)
   scene.update([], 200)
-  t.equal(scene.rows.length, maxOrphans)
+  t.equal(scene.rows.length, maxRetainedMessages)
 })

@@ -52,7 +52,8 @@ long("every peer lists each host's entity counts, until that host stops", async 
 
 t.test("idle entities and their listeners add nothing to their host's log", async (t) => {
   const cluster = await Cluster.of((place) => counter(place, 40_000), { peers: 2 })
-  const versions = () => cluster.members.map(({ peer }) => getPeerPort(peer).state.detail(peer.name)?.maxVersion)
+  const versions = () =>
+    cluster.members.map(({ peer }) => getPeerPort(peer).state.getPeerDetails(peer.name)?.maxVersion)
   await cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(0).get(key).add())))
   for (const key of keysOf(10)) await cluster.listen(0, key)
   await cluster.sim.run(12_000)

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { request } from 'node:http'
 import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
-import { addHost } from '../../../lib/http/hosted.js'
+import { addAppHost } from '../../../lib/http/hosted.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Telepathine, TelepathineError } from '../../../lib/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
@@ -220,7 +220,7 @@ t.test('a temporarily unavailable service returns 503, and an unknown one return
   t.match(await ask(a, '/jobs/job', post(0, { 'x-telepathine-target': b.name })), away)
   t.match(await ask(a, '/jobs/job', post(0, { accept: 'application/x-ndjson' })), away)
   t.match(await ask(a, '/jobs/other', post(0)), { status: 404 })
-  addHost(getPeerPort(a), { apps: () => [], processes: () => [], expects: (service) => service === 'apps/zoo/echo' })
+  addAppHost(getPeerPort(a), { apps: () => [], processes: () => [], expects: (service) => service === 'apps/zoo/echo' })
   t.match(await ask(a, '/apps/zoo/echo', post(0)), away, 'an app that is to run')
   t.match(await ask(a, '/apps/zoo/other', post(0)), { status: 404 })
 })

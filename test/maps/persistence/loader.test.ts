@@ -1,6 +1,6 @@
 import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import t from 'tap'
-import { type Metadata, writeFrame } from '../../../lib/maps/persistence/frames.js'
+import { type FrameMetadata, writeFrame } from '../../../lib/maps/persistence/frames.js'
 import { noBytes, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { contentOf, day, Disks, fill } from '../fixtures/persistent.js'
 
@@ -69,7 +69,7 @@ t.test('startup fails without modifying a directory that it cannot use', async (
 
   const path = disks.path('a', name)
   const newer = new Writer()
-  writeFrame(newer, 0, { format: 2, release: '1.9.0' } as unknown as Metadata, noBytes)
+  writeFrame(newer, 0, { format: 2, release: '1.9.0' } as unknown as FrameMetadata, noBytes)
   writeFileSync(path, newer.take())
   await fails(/must have format 1, got 2: use telepathine 1\.9\.0 or later/)
   rmSync(path)

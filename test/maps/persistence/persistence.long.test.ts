@@ -3,17 +3,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t, { type Test } from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
-import { presentPackage, releasedPackage, releases } from '../../fixtures/release.js'
-import { freePorts, Script, scriptFile, sourceOf } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { buildCurrentPackage, releasedPackage, releases } from '../../fixtures/release.js'
+import { freePorts, Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { Disks } from '../fixtures/persistent.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** Runs code in a child process, in which `create(options)` returns a peer that persists to the directory `a`. */
 async function spawn(t: Test, disks: Disks, code: string, through: string[] = []): Promise<Script> {
-  const head = `import { Telepathine } from '${sourceOf('telepathine')}'
+  const head = `import { Telepathine } from '${entryPointUrl('telepathine')}'
     import { setImmediate as turn } from 'node:timers/promises'
     const create = (options) => new Telepathine(0, [], { persistShared: process.argv[2], ...options })`
   return new Script(t, await scriptFile(t, `${head}\n${code}`), [disks.path('a')], {}, through)
@@ -247,7 +247,7 @@ for (const size of [3, 4]) {
       )
       for (const round of [1, 2, 3]) {
         const scripts = ports.map((port, i) => {
-          const library = i < 3 ? sourceOf('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
+          const library = i < 3 ? entryPointUrl('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
           return new Script(t, path, [library, `${port}`, `${round}`, ...(i < 3 ? [disks.path(`${i}`)] : [])])
         })
         const expected = `${round === 1 ? 11 * size : size} ${round * size}`
@@ -273,7 +273,7 @@ t.test('telepathine peer --persist-shared saves the writes of other peers', asyn
 
 t.test("under the permission model, startup fails unless the grant covers the directory's files", async (t) => {
   const disks = new Disks(t)
-  const library = pathToFileURL(join(await presentPackage(t), 'dist/lib/index.js')).href
+  const library = pathToFileURL(join(await buildCurrentPackage(t), 'dist/lib/index.js')).href
   const code = `import { Telepathine } from '${library}'
     const peer = await new Telepathine(0, [], { persistShared: process.argv[2] }).start().ready()
     peer.counter('c').add()

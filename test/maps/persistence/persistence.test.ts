@@ -8,7 +8,7 @@ import { Disk } from '../../../simulation/world/disk.js'
 import { Simulation } from '../../../simulation/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { contentOf, Disks, hour, fill } from '../fixtures/persistent.js'
 import { isWindows } from '../../fixtures/platform.js'
 
@@ -192,7 +192,7 @@ t.test('steady writes are saved at most ten times per second, and concurrent flu
 t.test('when all peers start together, each has the newest value from any disk once joined() resolves', async (t) => {
   const sim = new Simulation({ peers: 3, options: { persistShared: 'data' } })
   await sim.run(3_000)
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     for (const [index, peer] of sim.peers.entries()) {
       peer.map('m').set('release', index)
       await peer.stop()

@@ -180,13 +180,13 @@ t.test('selecting one of 1,000 agents takes at most one pass over the list', asy
   const { AgentSelector } = await import('../../../lib/nanite/mapper/selectors.js')
   const { getPeerPort } = await import('../../../lib/peer/port.js')
   const port = getPeerPort(peer)
-  const handlers = { registered: () => undefined, unregistered: () => undefined, timedOut: () => true }
+  const handlers = { onRegistered: () => undefined, onUnregistered: () => undefined, onTimeout: () => true }
   const registry = new AgentRegistry(peer, port, 15_000, handlers)
   for (let i = 0; i < 1_000; i++) {
     const name = `10.1.${i >> 8}.${i & 255}:9000`
-    registry.alive(name)
-    registry.published(name, 'nanite:agent', { services: ['/mock/list', '/mock/other'], tags: [], pingMs: 1_000 })
-    registry.published(name, 'nanite:status', 1 + ((i * 7_919) % 1_000))
+    registry.onPeerAlive(name)
+    registry.onPublished(name, 'nanite:agent', { services: ['/mock/list', '/mock/other'], tags: [], pingMs: 1_000 })
+    registry.onPublished(name, 'nanite:status', 1 + ((i * 7_919) % 1_000))
   }
   const candidates = registry.candidates('/mock/list')
   t.equal(candidates.length, 1_000)

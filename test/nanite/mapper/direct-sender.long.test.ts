@@ -9,8 +9,8 @@ import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { sample } from '../../../lib/work/routing/selection.js'
 import { bundle } from '../../fixtures/bundle.js'
-import { waitMs } from '../../fixtures/limits.js'
-import { freePorts, Script, top } from '../../fixtures/script.js'
+import { waitTimeoutMs } from '../../fixtures/limits.js'
+import { freePorts, Script, projectRoot } from '../../fixtures/script.js'
 import { Ledger, type Accepted } from '../fixtures/ledger.js'
 
 const [seed = 1, rounds = 1] = process.argv.slice(2).map(Number)
@@ -32,7 +32,7 @@ t.test(
   async (t) => {
     const random = seededRandom(seed)
     // The bundle goes under node_modules so that it can resolve its dependencies.
-    const cache = join(top, 'node_modules/.cache')
+    const cache = join(projectRoot, 'node_modules/.cache')
     await mkdir(cache, { recursive: true })
     const folder = await mkdtemp(join(cache, 'nanite-'))
     t.teardown(() => rm(folder, { recursive: true, force: true }))
@@ -63,7 +63,7 @@ t.test(
     const settle = async (isDue: (accepted: Accepted) => boolean = () => true): Promise<void> => {
       const isExcused = ({ mapper, isHandedOver }: Accepted): boolean => killed.has(mapper) && !isHandedOver
       let open = new Ledger(folder).accepted.filter((each) => isDue(each) && !isExcused(each))
-      for (const endAt = Date.now() + waitMs; ; await sleep(200)) {
+      for (const endAt = Date.now() + waitTimeoutMs; ; await sleep(200)) {
         const ledger = new Ledger(folder)
         open = open.filter((each) => !ledger.isSettled(each))
         if (open.length === 0) return

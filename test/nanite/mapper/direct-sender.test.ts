@@ -2,7 +2,7 @@ import { stub } from 'sinon'
 import t from 'tap'
 import { Actor, Agent } from '../../../lib/nanite/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { facts, Mail, numbers, oneAtATime, post, sorted } from '../fixtures/mail.js'
 import { SimulatedAgents } from '../fixtures/simulated-agents.js'
 
@@ -43,7 +43,7 @@ t.test('reports the pushes of a killed agent as errors, or as warnings if there 
     [2, 'ERR_PEER_LOST', true],
   ])
   cluster.peer(2).removeAllListeners('error')
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     for (const i of numbers(12)) mapper.push('/mail/send', i)
     await sim.run(100)
     sim.crash(1)

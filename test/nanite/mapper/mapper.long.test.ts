@@ -2,12 +2,12 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Mapper } from '../../../lib/nanite/index.js'
-import { fileMs, waitMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs, waitTimeoutMs } from '../../fixtures/limits.js'
 import { Script } from '../../fixtures/script.js'
 
 const agentPath = join(import.meta.dirname, '../fixtures/agent.ts')
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('reports a killed agent process as missing, and selects it again after it restarts', async (t) => {
   const peer = await new Telepathine(0).start().ready()
@@ -54,7 +54,7 @@ async function agent(t: Test, port: number, peer: Telepathine): Promise<Script &
 
 /** Resolves when the mapper knows exactly `count` agents. */
 async function reaches(mapper: Mapper, count: number): Promise<void> {
-  const until = Date.now() + waitMs
+  const until = Date.now() + waitTimeoutMs
   while (mapper.agents().length !== count) {
     if (Date.now() > until) throw new Error(`${mapper.agents().length} agents rather than ${count}`)
     await new Promise((resolve) => setTimeout(resolve, 10))

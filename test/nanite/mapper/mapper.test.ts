@@ -3,7 +3,7 @@ import type { Telepathine } from '../../../lib/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Agent, Mapper } from '../../../lib/nanite/index.js'
 import { Simulation } from '../../../simulation/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Mock, SimulatedAgents } from '../fixtures/simulated-agents.js'
 import { long } from '../../fixtures/long.js'
 
@@ -115,7 +115,7 @@ t.test("an offline request calls back at the mapper's timeout, and warns if that
   await cluster.sim.run(310)
   t.strictSame(short.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
   t.strictSame(usual.outcomes, [])
-  t.match(await warningsOf(() => cluster.sim.run(30_000)), [/timeout: 0/])
+  t.match(await captureWarnings(() => cluster.sim.run(30_000)), [/timeout: 0/])
   t.strictSame(usual.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })
 

@@ -10,7 +10,7 @@ import {
   parseHost,
   remoteHost,
 } from '../../../lib/net/address/address.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('parses addresses and formats them canonically', async (t) => {
   const table: Record<string, [host: string, port: number, written: string]> = {
@@ -143,12 +143,12 @@ t.test('every peer name that the protocol accepts is a valid address', async (t)
     fc.tuple(text, fc.nat(70_000)).map(([host, port]) => `${host}:${port}`),
     fc.tuple(text, text).map(([host, port]) => `[${host}]:${port}`),
   )
-  holds(
+  assertProperty(
     fc.property(name, (each) => !isPeerName(each) || parseAddress(each).port >= 0),
     20_000,
   )
   const hosts = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain())
-  holds(fc.property(hosts, fc.nat(65_535), (host, port) => isPeerName(formatAddress(parseHost(host), port))))
+  assertProperty(fc.property(hosts, fc.nat(65_535), (host, port) => isPeerName(formatAddress(parseHost(host), port))))
   t.pass()
 })
 

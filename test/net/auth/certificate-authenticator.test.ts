@@ -4,10 +4,10 @@ import { CertificateAuthenticator } from '../../../lib/net/auth/certificate-auth
 import { Certificates } from '../../../lib/net/auth/certificates.js'
 import { KeyAuthenticator } from '../../../lib/net/auth/key-authenticator.js'
 import { Keyring } from '../../../lib/net/auth/keyring.js'
-import { certificatesOf, type Member } from '../../fixtures/tls.js'
+import { certificatesOf, type CertificateName } from '../../fixtures/tls.js'
 import { dial, dialSecond, listen, secure, unverified } from '../fixtures/authentication.js'
 
-const certificates = (member: Member, authority?: 'authority' | 'elsewhere'): Certificates =>
+const certificates = (member: CertificateName, authority?: 'authority' | 'elsewhere'): Certificates =>
   new Certificates(certificatesOf(member, authority), member === 'two' ? '127.0.0.2' : '127.0.0.1')
 const withCertificate = (...args: Parameters<typeof certificates>): CertificateAuthenticator =>
   new CertificateAuthenticator(certificates(...args), 5_000)

@@ -1,10 +1,10 @@
 import t from 'tap'
 import { trialHandshake } from '../../../lib/net/auth/trial-handshake.js'
-import { authority, certificate, noOpenssl } from '../../fixtures/issuer.js'
+import { authority, certificate, skipWithoutOpenssl } from '../../fixtures/issuer.js'
 
 t.test(
   'a trial handshake rejects certificates with a wrong usage or an unknown critical extension',
-  { skip: noOpenssl },
+  { skip: skipWithoutOpenssl },
   async (t) => {
     const root = authority('root')
     const reasonFor = (extension: string) => trialHandshake(certificate(root, undefined, extension))

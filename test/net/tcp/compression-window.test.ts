@@ -39,18 +39,18 @@ async function connectReader(t: Test, port: number, instance: string, compress: 
 
 t.test('the window is full at its limit, and acknowledgments reopen it', async (t) => {
   const window = new CompressionWindow()
-  window.sent(maxUnackedBytes - 1)
+  window.recordSent(maxUnackedBytes - 1)
   t.notOk(window.isFull)
-  window.sent(1)
+  window.recordSent(1)
   t.ok(window.isFull)
-  window.sent(bytesPerAck)
-  t.strictSame([window.acknowledged(), window.acknowledged(), window.acknowledged()], [false, true, false])
+  window.recordSent(bytesPerAck)
+  t.strictSame([window.handleAck(), window.handleAck(), window.handleAck()], [false, true, false])
 })
 
 t.test("extra acknowledgments don't enlarge the window", async (t) => {
   const window = new CompressionWindow()
-  window.acknowledged()
-  window.sent(maxUnackedBytes)
+  window.handleAck()
+  window.recordSent(maxUnackedBytes)
   t.ok(window.isFull)
 })
 
@@ -58,7 +58,7 @@ t.test('the receiver carries the remainder over to the next acknowledgment', asy
   const window = new CompressionWindow()
   const reads = [bytesPerAck - 1, 1, 2.5 * bytesPerAck, 0.5 * bytesPerAck]
   t.strictSame(
-    reads.map((bytes) => window.received(bytes)),
+    reads.map((bytes) => window.recordReceived(bytes)),
     [0, 1, 2, 1],
   )
 })

@@ -4,7 +4,7 @@ import t from 'tap'
 import { compress, decompress, negotiateCompression } from '../../../lib/net/tcp/compression.js'
 import { bulkBit, maxChunkBytes, encodeAcks, encodeChunks, FrameDecoder, moreBit } from '../../../lib/net/tcp/frame.js'
 import { FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import { logText, noise } from '../fixtures/compressible.js'
 
 const compressedBit = 0x2000_0000
@@ -91,14 +91,14 @@ t.test('a frame with compressed and uncompressed chunks is decoded however the s
   const sources = [noise(2 * maxChunkBytes), Buffer.alloc(2 * maxChunkBytes), Buffer.from(logText(2 * maxChunkBytes))]
   const stretch = fc.tuple(fc.nat(2), fc.nat(2 * maxChunkBytes)).map(([i, bytes]) => sources[i]!.subarray(0, bytes))
   const frames = fc.array(stretch, { minLength: 1, maxLength: 3 }).map((stretches) => Buffer.concat(stretches))
-  holds(
+  assertProperty(
     fc.property(frames, fc.integer({ min: 3, max: 90_000 }), (frame, step) => {
       const queue = queueOf(frame)
       const plainBytes = queue.bytes
       const wire = wireOf(queue)
       const { received, decoder } = decoderOf(frame.length)
       for (let at = 0; at < wire.length; at += step) if (decoder.push(wire.subarray(at, at + step))) return false
-      const isIntact = received.frames.length === 1 && frame.equals(received.frames[0]!) && !decoder.pending
+      const isIntact = received.frames.length === 1 && frame.equals(received.frames[0]!) && !decoder.hasPartialFrame
       return isIntact && decoder.savedBytes === plainBytes - wire.length && 8 * wire.length >= frame.length
     }),
   )

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
-import { findDeadConnections, readTcpStatesSync, readUnacknowledged } from '../../../lib/net/tcp/dead-connections.js'
+import { findDeadConnections, readTcpStatesSync, readSendQueueStates } from '../../../lib/net/tcp/dead-connections.js'
 import { until } from '../../fixtures/until.js'
 
 /** Opens a connection, and returns both ends. */
@@ -24,9 +24,9 @@ const skip = process.platform !== 'linux' && 'only Linux reports unacknowledged 
 for (const host of ['127.0.0.1', '::1']) {
   t.test(`reads a connection's unacknowledged bytes from the OS on ${host}`, { skip }, async (t) => {
     const [near, far] = await pair(t, host)
-    t.strictSame((await readUnacknowledged())(near), { bytes: 0, retransmits: 0 })
+    t.strictSame((await readSendQueueStates())(near), { bytes: 0, retransmits: 0 })
     near.write(Buffer.alloc(20 << 20))
-    const unacknowledged = (await readUnacknowledged())(near)
+    const unacknowledged = (await readSendQueueStates())(near)
     t.ok(unacknowledged !== undefined && unacknowledged.bytes > 0, 'the remote end does not read')
     const connections = [
       { socket: near, unansweredMs: 1e6 },
@@ -41,7 +41,7 @@ t.test('a closed connection has no unacknowledged bytes to report', async (t) =>
   const [near] = await pair(t, '127.0.0.1')
   near.destroy()
   await once(near, 'close')
-  t.equal((await readUnacknowledged())(near), undefined)
+  t.equal((await readSendQueueStates())(near), undefined)
 })
 
 t.test('a connection\'s state is "loaded" while it has unread or unacknowledged bytes', { skip }, async (t) => {

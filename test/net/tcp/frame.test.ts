@@ -10,7 +10,7 @@ import {
   moreBit,
 } from '../../../lib/net/tcp/frame.js'
 import { FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const limitBytes = 1 << 20
 
@@ -47,7 +47,7 @@ t.test('frames are decoded however the stream is split', async () => {
   // Small frames may overtake bulk frames, but order is preserved within each kind.
   const inOrder = (frames: Buffer[]): string =>
     [...frames.filter((each) => !bulk(each)), ...frames.filter(bulk)].map(digest).join()
-  holds(
+  assertProperty(
     fc.property(fc.array(frame, { maxLength: 8 }), lengths, (sent, cuts) => {
       const queue = new FrameQueue()
       for (const each of sent) queue.add([each.subarray(0, 5), each.subarray(5)])
@@ -60,7 +60,7 @@ t.test('frames are decoded however the stream is split', async () => {
         if (decoder.push(bytes.subarray(at, at + cut)) !== undefined) return false
         at += cut
       }
-      return !decoder.pending && decoder.heldBytes === 0 && inOrder(frames) === inOrder(sent)
+      return !decoder.hasPartialFrame && decoder.heldBytes === 0 && inOrder(frames) === inOrder(sent)
     }),
     150,
   )
@@ -71,12 +71,12 @@ t.test('frames are decoded when they arrive one byte at a time', async (t) => {
   const bytes = wire([small(Buffer.from('one')), small(), small(Buffer.from('th'), Buffer.from('ree'))])
   for (const byte of bytes) t.equal(decoder.push(Uint8Array.of(byte)), undefined)
   t.strictSame(frames.map(String), ['one', '', 'three'])
-  t.equal(decoder.pending, false)
+  t.equal(decoder.hasPartialFrame, false)
 })
 
 t.test('a truncated stream yields its complete frames and leaves the decoder pending', async () => {
   const bytes = wire([small(Buffer.from('first')), small(Buffer.from('second'))])
-  holds(
+  assertProperty(
     fc.property(fc.nat(bytes.length), (length) => {
       const { frames, decoder } = decoderOf()
       const refusal = decoder.push(bytes.subarray(0, length))
@@ -84,7 +84,7 @@ t.test('a truncated stream yields its complete frames and leaves the decoder pen
       return (
         refusal === undefined &&
         frames.length === ends.filter((end) => end > 0 && end <= length).length &&
-        decoder.pending === !ends.includes(length)
+        decoder.hasPartialFrame === !ends.includes(length)
       )
     }),
   )
@@ -93,7 +93,7 @@ t.test('a truncated stream yields its complete frames and leaves the decoder pen
 t.test('invalid input never throws, and memory use stays proportional to its size', async () => {
   const headers = fc.oneof(fc.nat(0xffff_ffff), fc.constantFrom(3, 70_000, bulkBit + 9, 65_536)).map(header)
   const hostile = fc.array(fc.oneof(fc.uint8Array({ maxLength: 300 }), headers))
-  holds(
+  assertProperty(
     fc.property(hostile, (pieces) => {
       const { decoder } = decoderOf()
       let total = 0
@@ -114,7 +114,7 @@ t.test('a length header allocates nothing until the payload arrives', async (t) 
   t.equal(decoder.heldBytes, 0)
   decoder.push(Buffer.alloc(10))
   t.ok(decoder.heldBytes <= 1_024)
-  t.ok(decoder.pending)
+  t.ok(decoder.hasPartialFrame)
 })
 
 t.test('invalid lengths are rejected before the payload arrives', async (t) => {

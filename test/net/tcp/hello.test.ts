@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { decodeHello, encodeHello } from '../../../lib/net/tcp/hello.js'
 import { preamble } from '../../../lib/net/tcp/sniff.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const hello = {
   instance: '0123456789abcdef',
@@ -75,5 +75,5 @@ t.test('a name that is not a canonical, connectable address is rejected', async 
 
 t.test('invalid bytes are rejected without throwing', async () => {
   const bytes = fc.uint8Array({ maxLength: 80 })
-  holds(fc.property(bytes, (rest) => 'cause' in decodeHello(Uint8Array.of(1, ...rest))))
+  assertProperty(fc.property(bytes, (rest) => 'cause' in decodeHello(Uint8Array.of(1, ...rest))))
 })

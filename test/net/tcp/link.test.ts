@@ -9,7 +9,7 @@ t.test('a link reports draining exactly once if its backlog had reached the high
     const link = new PeerLink('10.0.0.1:9000', defaultLimits, emptyTraffic())
     link.add([new Uint8Array(bytes)])
     const wasHigh = link.backlogBytes >= highWaterBytes
-    link.discard()
+    link.discardFrames()
     t.equal(link.hasDrained(), wasHigh, `after a frame of ${bytes} bytes`)
     t.notOk(link.hasDrained(), 'once')
   }

@@ -1,33 +1,33 @@
 import t from 'tap'
-import { preamble, sniff, sniffShared } from '../../../lib/net/tcp/sniff.js'
+import { preamble, sniffProtocol, sniffSharedPort } from '../../../lib/net/tcp/sniff.js'
 
 t.test('detects the protocol from the first bytes', async (t) => {
-  t.equal(sniff(preamble), 'peer')
-  t.equal(sniff(Buffer.concat([preamble, Buffer.from('more')])), 'peer')
-  t.equal(sniff(Uint8Array.of(0x16, 3, 1, 0, 5)), 'tls')
+  t.equal(sniffProtocol(preamble), 'peer')
+  t.equal(sniffProtocol(Buffer.concat([preamble, Buffer.from('more')])), 'peer')
+  t.equal(sniffProtocol(Uint8Array.of(0x16, 3, 1, 0, 5)), 'tls')
   const lines = ['GET / HTTP/1.1', 'POST /x', 'PUT /', 'DELETE /', 'OPTIONS *', 'CONNECT a:1', 'PATCH /', 'PRI *']
   for (const line of lines) {
-    t.equal(sniff(Buffer.from(line)), 'http', line)
+    t.equal(sniffProtocol(Buffer.from(line)), 'http', line)
   }
   const others = ['get / ', 'GETS / ', 'SSH-2.0-', '\0', ' GET', '\x16\x01', '\x89PNG\r\n\x1a\n', '\x89TELEPA\r']
   for (const text of others) {
-    t.equal(sniff(Buffer.from(text, 'latin1')), 'unknown', JSON.stringify(text))
+    t.equal(sniffProtocol(Buffer.from(text, 'latin1')), 'unknown', JSON.stringify(text))
   }
 })
 
 t.test('waits for more bytes while the protocol is ambiguous, but never needs more than eight', async (t) => {
-  t.equal(sniff(new Uint8Array(0)), undefined)
+  t.equal(sniffProtocol(new Uint8Array(0)), undefined)
   for (const whole of [preamble, Buffer.from('GET '), Buffer.from('CONNECT '), Uint8Array.of(0x16, 3)]) {
-    for (let length = 1; length < whole.length; length++) t.equal(sniff(whole.subarray(0, length)), undefined)
-    t.not(sniff(whole), undefined)
+    for (let length = 1; length < whole.length; length++) t.equal(sniffProtocol(whole.subarray(0, length)), undefined)
+    t.not(sniffProtocol(whole), undefined)
   }
-  for (let first = 0; first < 256; first++) t.not(sniff(new Uint8Array(8).fill(first)), undefined)
+  for (let first = 0; first < 256; first++) t.not(sniffProtocol(new Uint8Array(8).fill(first)), undefined)
 })
 
 t.test('on a shared port, everything that is not from a peer goes to the server', async (t) => {
   const verdicts = [true, false, undefined]
   for (const verdict of verdicts) {
-    const sniffed = (bytes: Uint8Array) => sniffShared(bytes, () => verdict)
+    const sniffed = (bytes: Uint8Array) => sniffSharedPort(bytes, () => verdict)
     t.equal(sniffed(preamble), 'peer')
     t.equal(sniffed(preamble.subarray(0, 3)), undefined)
     for (const text of ['GET / HTTP/1.1', 'PROPFIND /', '\r\nGET /', '\0']) {
@@ -36,7 +36,7 @@ t.test('on a shared port, everything that is not from a peer goes to the server'
   }
   const hello = Uint8Array.of(0x16, 3, 1)
   t.strictSame(
-    verdicts.map((verdict) => sniffShared(hello, () => verdict)),
+    verdicts.map((verdict) => sniffSharedPort(hello, () => verdict)),
     ['tls', 'client', undefined],
   )
 })

@@ -5,7 +5,7 @@ import { NCAgent, type NCPacket } from '../../../lib/netcluster/index.js'
 import { encodeFrames } from '../../../lib/netcluster/server/message-batch.js'
 import { socketPath } from '../../../lib/netcluster/names.js'
 import { encodeHandshake, frameKinds } from '../../../lib/netcluster/packet.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
 
 t.test("agents on a channel receive each other's messages once, and their own without the server", async (t) => {
@@ -224,7 +224,7 @@ t.test('losing the connection with a full buffer emits drain, and warns about un
   const agent = new NCAgent({ socketdir, maxBufferBytes: 1_000 })
   t.teardown(() => agent.disconnect().then(() => void dying.close()))
   await agent.connect('A')
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     t.equal(agent.emit('log', 'x'.repeat(600)), false)
     await once(agent.events, 'drain', { signal: AbortSignal.timeout(10_000) })
   })
@@ -233,8 +233,8 @@ t.test('losing the connection with a full buffer emits drain, and warns about un
 
 t.test('warns about a failed connection only if the callback has no error parameter', async (t) => {
   const agent = new NCAgent({ socketdir: (await serve(t, { A: {} })).socketdir })
-  t.strictSame(await warningsOf(() => agent.connect('B', (error) => error)), [])
-  t.match(await warningsOf(() => agent.connect('B', () => undefined)), [
+  t.strictSame(await captureWarnings(() => agent.connect('B', (error) => error)), [])
+  t.match(await captureWarnings(() => agent.connect('B', () => undefined)), [
     /no server is listening.*start the server first/,
   ])
 })

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs'
 import t from 'tap'
 import { MessageCountFile } from '../../../lib/netcluster/server/message-count-file.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { on, serve, socketFolder } from '../fixtures/channels.js'
 import { isWindows } from '../../fixtures/platform.js'
 
@@ -20,7 +20,7 @@ t.test("the last count written can be read exactly once, even if the writer wasn
 
 t.test("warns once if the directory isn't writable", options, async (t) => {
   const tally = new MessageCountFile(`${await socketFolder(t)}/missing`, 'a')
-  const warnings = await warningsOf(() => [1, 2].forEach((count) => tally.write(count)))
+  const warnings = await captureWarnings(() => [1, 2].forEach((count) => tally.write(count)))
   t.match(warnings, { length: 1, 0: /cannot write to socketdir/ })
 })
 

@@ -1,7 +1,7 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { scriptFile, sourceOf, top, transpiled } from '../../fixtures/script.js'
+import { scriptFile, entryPointUrl, projectRoot, loaderFlags } from '../../fixtures/script.js'
 import { socketFolder } from '../fixtures/channels.js'
 
 const hasNamespaces = spawnSync('unshare', ['--net', 'ip', 'link', 'add', 'a', 'type', 'veth']).status === 0
@@ -13,7 +13,7 @@ t.test('a server that starts without a network address switches to one once it i
     t,
     `import { execSync } from 'node:child_process'
     import { setTimeout as sleep } from 'node:timers/promises'
-    import { NCServer } from '${sourceOf('telepathine/netcluster')}'
+    import { NCServer } from '${entryPointUrl('telepathine/netcluster')}'
     execSync('ip link set lo up')
     const server = Object.assign(new NCServer(), { config: ${JSON.stringify(config)} })
     await server.start()
@@ -23,7 +23,7 @@ t.test('a server that starts without a network address switches to one once it i
     console.log(server.address)
     await server.stop()`,
   )
-  const command = ['--net', process.execPath, ...transpiled, file]
-  const { stdout } = await promisify(execFile)('unshare', command, { cwd: top, timeout: 25_000 })
+  const command = ['--net', process.execPath, ...loaderFlags, file]
+  const { stdout } = await promisify(execFile)('unshare', command, { cwd: projectRoot, timeout: 25_000 })
   t.match(stdout, /^127\.0\.0\.1:\d+\n10\.9\.9\.1:\d+\n$/)
 })

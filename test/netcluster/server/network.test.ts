@@ -5,7 +5,7 @@ import { long } from '../../fixtures/long.js'
 import { withoutInterfaces } from '../../fixtures/machine.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { type TestAgent, on, serve } from '../fixtures/channels.js'
 
 const channels = {
@@ -39,7 +39,7 @@ async function connected(from: TestAgent, to: TestAgent): Promise<void> {
 
 t.test("starts on loopback and warns if network interfaces can't be listed", async (t) => {
   withoutInterfaces(t)
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     const server = await serve(t, channels, { connecttonet: true, port: await freePorts(1), addr: '239.255.44.54' })
     t.match(server.address, /^127\.0\.0\.1:/)
   })

@@ -5,17 +5,17 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { seededRandom, shuffle } from '../../../lib/common/pure/random.js'
 import type * as netcluster from '../../../lib/netcluster/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Program } from '../../fixtures/program.js'
-import { besideReleases, presentPackage, releasedPackage } from '../../fixtures/release.js'
+import { mixedClusterReleases, buildCurrentPackage, releasedPackage } from '../../fixtures/release.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { socketFolder, TestAgent } from '../fixtures/channels.js'
 
-const present = await presentPackage(t)
+const present = await buildCurrentPackage(t)
 const run = await Program.of(t, join(import.meta.dirname, '../fixtures/part.ts'))
 t.jobs = 4
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 async function starter(t: Test): Promise<[(role: string) => Promise<Program>, socketdir: string]> {
   const socketdir = await socketFolder(t)
@@ -143,7 +143,7 @@ for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
   )
 }
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   void t.test(`exchanges messages with agents and servers from release ${version}`, async (t) => {
     const folders = [await releasedPackage(commit), present]
     const [old, own] = await Promise.all(folders.map((folder) => import(join(folder, 'dist/lib/netcluster/index.js'))))

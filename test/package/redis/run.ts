@@ -9,7 +9,7 @@ import { once } from 'node:events'
 import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { freePorts, top } from '../../fixtures/script.js'
+import { freePorts, projectRoot } from '../../fixtures/script.js'
 import { postgres } from '../../queue/fixtures/postgres.js'
 import { said } from '../../queue/fixtures/servers.js'
 
@@ -30,7 +30,8 @@ async function run(program: string, ...args: string[]): Promise<void> {
 
 try {
   await said(redis, /Ready to accept connections/)
-  for (const folder of [import.meta.dirname, join(top, 'examples/flexible')]) await cp(folder, cwd, { recursive: true })
+  for (const folder of [import.meta.dirname, join(projectRoot, 'examples/flexible')])
+    await cp(folder, cwd, { recursive: true })
   await writeFile(join(cwd, 'package.json'), JSON.stringify({ private: true, type: 'module' }))
   await run('npm', 'install', '--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error', ...packages)
   await run(process.execPath, '--test', '--test-reporter=spec', 'sessions.mjs', 'limits.mjs', 'caches.mjs')

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Argument, Command, Option } from 'commander'
 import { AppHost } from '../../../lib/apps/index.js'
 import { program } from '../../../lib/cli/program.js'
-import { type RouteTable, routesOf } from '../../../lib/http/routes.js'
+import { type RouteTable, getRouteTable } from '../../../lib/http/routes.js'
 import { Telepathine } from '../../../lib/index.js'
 import { getMetricFamilies } from '../../../lib/metrics/families.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
@@ -22,7 +22,7 @@ export async function running(): Promise<string> {
   try {
     const exposition = await (await get('/metrics')).text()
     const parts = [
-      ['HTTP', routes(routesOf(getPeerPort(peer)))],
+      ['HTTP', routes(getRouteTable(getPeerPort(peer)))],
       ['metrics', metrics(peer, exposition)],
       ['commands', commands()],
     ] as const

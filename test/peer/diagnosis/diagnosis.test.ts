@@ -10,7 +10,7 @@ import { TelepathineError } from '../../../lib/common/errors.js'
 import { Simulation } from '../../../simulation/index.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Logged } from '../fixtures/logged.js'
 
 async function simulated(peers: number, options: TelepathineOptions = {}, loss = 0) {
@@ -136,7 +136,7 @@ t.test('a simulated peer emits no process warning about its seeds', async (t) =>
   // With HTTP enabled, the peer checks for problems even without a logger.
   const peer = world.peer(9_001, [':9000'], { http: true }).start()
   const hasProblem = () => world.run(1_000).then(() => getPeerPort(peer).problems.counts.seeds > 0)
-  t.strictSame(await warningsOf(() => until(hasProblem)), [])
+  t.strictSame(await captureWarnings(() => until(hasProblem)), [])
   await world.stop()
 })
 
@@ -171,7 +171,7 @@ t.test('a peer warns if its seed function uses queue.peers() and the peer is not
     const world = new World()
     const queue = new Queue('postgres:', { directory: { peers: async () => listed } } as never)
     const { log } = member(world, 9_000, async () => (await queue.peers()).filter((name) => !name.endsWith(':9000')))
-    await warningsOf(() => world.run(45_000))
+    await captureWarnings(() => world.run(45_000))
     t.equal(log.warnings.length, 1 - listed.length)
     for (const line of log.warnings) t.match(line, /not listed in queue.peers\(\).*; create new Dispatcher/)
     await world.stop()
@@ -189,7 +189,7 @@ t.test('a peer warns if the queue lists another live process with its name, but 
     const queue = new Queue('postgres:', { directory: { peers } } as never)
     t.strictSame(await queue.peers(), ['127.0.0.1:9000'])
     const { log } = member(world, 9_000, () => queue.peers())
-    const printed = await warningsOf(() => world.run(45_000))
+    const printed = await captureWarnings(() => world.run(45_000))
     t.same([log.warnings.length, printed.length], [warnings, warnings])
     for (const line of log.warnings)
       t.match(line, /lists another live process as 127.0.0.1:9000.*; give each peer an address/)

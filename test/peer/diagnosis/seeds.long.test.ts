@@ -3,12 +3,12 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import { type SeedFunction, Telepathine, type TelepathineOptions } from '../../../lib/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Logged } from '../fixtures/logged.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('without a logger, an isolated peer warns once, listing its seeds and why each fails', async (t) => {
   const start = (seeds: string[] | SeedFunction, options?: TelepathineOptions) => {
@@ -26,7 +26,7 @@ t.test('without a logger, an isolated peer warns once, listing its seeds and why
   const expect = ({ name }: Telepathine, failures: string) =>
     expected.push(`${name} has not found another peer in 10 s, and is still trying its seeds: ${failures}`)
 
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     const foreign = await start([], { cluster: 'other' })
     const locked = await start([], { network: 'a'.repeat(32) })
     expect(await start([closed]), `${closed} (nothing is listening there)`)

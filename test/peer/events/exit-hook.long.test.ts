@@ -1,11 +1,11 @@
 /** Tests short-lived scripts that write and then call `process.exit()` in the same event loop iteration. */
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { freePorts, Script, scriptFile, sourceOf } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { freePorts, Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const waitedMark = 'the exit took a second'
 
@@ -22,7 +22,7 @@ function isQuiet(stderr: string): boolean {
 async function startCommand(t: Test, seed: string, options: TelepathineOptions, code: string) {
   const file = await scriptFile(
     t,
-    `import { Telepathine } from '${sourceOf('telepathine')}'
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
     import { getPeerPort } from '${new URL('../../../lib/peer/port.ts', import.meta.url).href}'
     const peer = new Telepathine(0, ${JSON.stringify(seed === '' ? [] : [seed])}, ${JSON.stringify(options)})
     await peer.start().joined()
@@ -92,7 +92,7 @@ t.test('writes made before joining arrive if the process exits immediately after
   server!.on('set', () => count++)
   const file = await scriptFile(
     t,
-    `import { Telepathine } from '${sourceOf('telepathine')}'
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
     const peer = new Telepathine(0, ['${server!.name}']).start()
     for (let n = 0; n < 300; n++) peer.set('key ' + n, 'x'.repeat(1_000))
     await peer.joined()
@@ -139,7 +139,7 @@ for (const options of [{}, { network }]) {
 async function runSibling(t: Test, seeds: string[], options: TelepathineOptions, code: string) {
   const file = await scriptFile(
     t,
-    `import { Telepathine } from '${sourceOf('telepathine')}'
+    `import { Telepathine } from '${entryPointUrl('telepathine')}'
     const peer = await new Telepathine(0, ${JSON.stringify(seeds)}, ${JSON.stringify(options)}).start().joined()
     ${code}
     console.log(peer.name)`,

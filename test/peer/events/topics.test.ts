@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { compilePattern, Topics } from '../../../lib/peer/events/topics.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 function fits(pattern: string, name: string): boolean {
   return compilePattern(pattern)?.(name) ?? pattern === name
@@ -31,7 +31,7 @@ t.test('* matches one segment, and ** matches zero or more', async (t) => {
 t.test('pattern matching agrees with a segment-by-segment reference implementation', async () => {
   const segment = fc.constantFrom('a', 'b', '', '*', '**')
   const names = fc.array(segment, { minLength: 1, maxLength: 5 })
-  holds(
+  assertProperty(
     fc.property(names, names, (pattern, name) => {
       return fits(pattern.join(':'), name.join(':')) === model(pattern, name)
     }),
@@ -40,7 +40,7 @@ t.test('pattern matching agrees with a segment-by-segment reference implementati
 
 t.test('a lookup finds exactly the matching patterns, even after some are removed', async () => {
   const segments = fc.array(fc.constantFrom('a', 'b', '', '*', '**'), { minLength: 1, maxLength: 4 })
-  holds(
+  assertProperty(
     fc.property(fc.array(fc.tuple(segments, fc.boolean()), { size: 'medium' }), segments, (patterns, name) => {
       const topics = new Topics<number>()
       const offs = patterns.map(([pattern], at) => topics.add(pattern.join(':'), at))

@@ -3,7 +3,7 @@ import t from 'tap'
 import { checkOptions } from '../../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../../lib/peer/options.js'
 import { Telepathine } from '../../../lib/index.js'
-import { warnIfOpen } from '../../../lib/peer/health/open-cluster.js'
+import { warnIfClusterIsOpen } from '../../../lib/peer/health/open-cluster.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 
 t.test('a peer that is reachable from other machines warns once without a cluster name or key', async (t) => {
@@ -18,12 +18,12 @@ t.test('a peer that is reachable from other machines warns once without a cluste
     { bind: '::', network: 'a key of its own' },
   ]
   const { reporter } = getPeerPort(new Telepathine(0))
-  for (const options of harmless) warnIfOpen(checkOptions(options), reporter)
+  for (const options of harmless) warnIfClusterIsOpen(checkOptions(options), reporter)
   const warned = once(process, 'warning')
   const peer = await new Telepathine(0, [], { bind: '0.0.0.0' }).start().ready()
   t.teardown(() => peer.stop())
   await warned
-  warnIfOpen(checkOptions({ bind: '0.0.0.0' }), reporter)
+  warnIfClusterIsOpen(checkOptions({ bind: '0.0.0.0' }), reporter)
   await new Promise((resolve) => setImmediate(resolve))
   t.match(warnings, [{ code: 'ERR_OPTION', message: /^cluster should be set to a unique name .* "telepathine"/ }])
   t.equal(warnings.length, 1)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { type Logger, shortErrorMessage, maxProblemsPerKind, Problems } from '../../../lib/peer/health/problems.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 import { Logged } from '../fixtures/logged.js'
 
@@ -44,12 +44,12 @@ t.test('a logger that throws causes a warning, and one without warn() and info()
     throw new Error('disk full')
   }
   const { problems } = watching({ warn: fail, info: fail })
-  t.match(await warningsOf(() => problems.report(finding)), [/warn\(\) must not throw, got disk full/])
+  t.match(await captureWarnings(() => problems.report(finding)), [/warn\(\) must not throw, got disk full/])
   t.throws(() => new Telepathine(0, [], { logger: console.log as never }), /logger must be .* methods warn, info/)
 })
 
 t.test('a logger that returns a rejected promise causes a warning, not an unhandled rejection', async (t) => {
   const fail = (): Promise<never> => Promise.reject(new Error('server gone'))
   const { problems } = watching({ warn: fail, info: fail })
-  t.match(await warningsOf(() => problems.report(finding)), [/warn\(\) must not throw, got server gone/])
+  t.match(await captureWarnings(() => problems.report(finding)), [/warn\(\) must not throw, got server gone/])
 })

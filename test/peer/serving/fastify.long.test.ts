@@ -9,7 +9,7 @@ import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import type { SharedServer } from '../../../lib/peer/serving/user-server.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 
 function start(t: Test, server: SharedServer, options: TelepathineOptions = {}): Promise<Telepathine> {
   const peer = new Telepathine(0, [], { server, ...options })
@@ -84,7 +84,7 @@ t.test('a plugin can start the peer, and routes can still be added afterwards', 
 t.test('a request during setup neither bypasses a later hook nor prevents adding it', async (t) => {
   const app = fastify().get('/', () => 'private')
   const peer = await start(t, app.server)
-  await warningsOf(async () => t.equal((await ask(peer)).statusCode, 503))
+  await captureWarnings(async () => t.equal((await ask(peer)).statusCode, 503))
   app.addHook('onRequest', async (_, reply) => reply.code(401).send())
   await app.ready()
   t.equal((await ask(peer)).statusCode, 401)
@@ -134,7 +134,7 @@ t.test('Nest on Fastify responds with 503 and warns until Fastify is ready', asy
   await app.init()
   const server = app.getHttpServer().on('upgrade', () => t.fail('an upgrade before the start'))
   const peer = await start(t, server, { http: { path: '/cluster' } })
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     t.equal((await ask(peer)).statusCode, 503)
     t.equal((await ask(peer, '/', { connection: 'upgrade', upgrade: 'websocket' })).statusCode, 503)
   })
@@ -149,5 +149,5 @@ t.test('Nest on Fastify responds with 503 and warns until Fastify is ready', asy
 t.test('warns about a server whose Fastify instance was created before telepathine was imported', async (t) => {
   const server = createServer()
   for (const listener of fastify().server.listeners('clientError')) server.on('clientError', listener as () => void)
-  t.match(await warningsOf(() => start(t, server)), [/created before telepathine was imported/])
+  t.match(await captureWarnings(() => start(t, server)), [/created before telepathine was imported/])
 })

@@ -8,7 +8,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { connect as connectHTTP2, createSecureServer } from 'node:http2'
 
 /**
@@ -71,7 +71,7 @@ t.test('stop() aborts and counts the requests that outlast the grace period', as
   const { peer, lines, request } = await serve(t, () => count++)
   const outcomes = Promise.allSettled([request('/'), request('/'), request('/')])
   await until(() => count === 3)
-  const warnings = await warningsOf(() => peer.stop({ grace: 20 }))
+  const warnings = await captureWarnings(() => peer.stop({ grace: 20 }))
   t.match(warnings, [/close long polls.*respond to new ones immediately/])
   t.match(
     await outcomes,

@@ -17,12 +17,12 @@ import { Server as IOServer } from 'socket.io'
 import { io as connectIO } from 'socket.io-client'
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { guideConfig, runProxy, without } from '../../fixtures/proxy.js'
-import { freePorts, transpiled } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { guideConfig, runProxy, skipIfMissing } from '../../fixtures/proxy.js'
+import { freePorts, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const root = join(import.meta.dirname, '../../..')
 
@@ -53,7 +53,7 @@ async function run(t: Test, name: keyof typeof changes, seed?: number) {
     }
     code += added
   }
-  const args = [...transpiled, '--input-type=module', '-e', code]
+  const args = [...loaderFlags, '--input-type=module', '-e', code]
   const env = { ...process.env, PORT: '0', SEEDS: `127.0.0.1:${seed}` }
   const child = spawn(process.execPath, args, { cwd: root, env, stdio: ['ignore', 'pipe', 'inherit'] })
   t.teardown(() => child.kill('SIGKILL'))
@@ -106,7 +106,7 @@ t.test('a Socket.IO application becomes a peer after changing a few lines', (t) 
 t.test('node:cluster workers cannot share a peer port, and the error explains the fix', async (t) => {
   const resultsOf = async (mode: string, kind = 'server'): Promise<string[]> => {
     const file = join(import.meta.dirname, '../fixtures/workers.js')
-    const args = [...transpiled, file, String(await freePorts(1)), mode, kind]
+    const args = [...loaderFlags, file, String(await freePorts(1)), mode, kind]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const [line] = (await once(createInterface(child.stdout), 'line')) as [string]
     await once(child, 'exit')
@@ -198,7 +198,7 @@ t.test('thousands of silent clients stay connected and do not disrupt the cluste
   t.equal(peer.rejections, 0)
 })
 
-t.test('a rolling restart behind nginx loses no requests', without('nginx'), async (t) => {
+t.test('a rolling restart behind nginx loses no requests', skipIfMissing('nginx'), async (t) => {
   const app = express().get('/', (_, response) => void response.send('hello'))
   const servers = [createServer(app), createServer(app)]
   for (const server of servers) new IOServer(server).on('connection', (socket) => socket.emit('said', 'hello'))

@@ -5,14 +5,14 @@ import { FileInput, FileOutput } from '../../../lib/files/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { isAlive } from '../../cli/fixtures/demo.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { served } from '../../http/fixtures/ask.js'
 import { tempFolder } from '../../apps/fixtures/archive.js'
 import { hosted, writeFiles } from '../../apps/fixtures/hosts.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const prelude = `
   const fs = require('node:fs')
@@ -37,7 +37,7 @@ async function withApp(t: Test, program: string) {
     ask: (input: unknown) => work.request('apps/zoo/w', input).catch(() => 'failed'),
     notes: () => readFileSync(join(app, 'notes'), 'utf8').split('\n').slice(0, -1),
     release: () => writeFiles(app, { go: '' }),
-    losses: () => [...getPeerPort(peer).problems.losses.values()].map(({ what, count }) => [what, count]),
+    losses: () => [...getPeerPort(peer).problems.losses.values()].map(({ what, recordReport }) => [what, recordReport]),
   }
 }
 
@@ -78,7 +78,7 @@ for (const [kind, program] of Object.entries(programs)) {
     // The large tasks fill the IPC channel, so their cancellations are queued behind them.
     const answers = Promise.all([1, 2, 3, 4, 5, 6].map((id) => ask({ id, padding: 'x'.repeat(200_000) })))
     await until(() => notes().length === 1 && work.stats.inflight === 6)
-    await warningsOf(() => Promise.all([peer.stop({ grace: 50 }), answers.then(release)]))
+    await captureWarnings(() => Promise.all([peer.stop({ grace: 50 }), answers.then(release)]))
     t.strictSame([notes(), losses()], [['1', 'clean'], [['calls', 6]]])
   })
 }
@@ -88,7 +88,7 @@ for (const timeoutMS of [1, 1_000]) {
     const { peer, ask, notes } = await withApp(t, `module.exports = () => (note(process.pid), block())`)
     const answer = ask(1)
     await until(() => notes().length === 1)
-    await warningsOf(() => peer.stop({ grace: 50, timeoutMS }))
+    await captureWarnings(() => peer.stop({ grace: 50, timeoutMS }))
     t.notOk(isAlive(Number(notes()[0])))
     t.equal(await answer, 'failed')
   })
@@ -103,7 +103,7 @@ t.test('stop() with a grace period replicates the last file change', async (t) =
   t.teardown(() => Promise.all(shares.map((share) => share.close())))
   await until(() => existsSync(join(to, 'first')))
   await writeFiles(from, { last: '2' })
-  t.strictSame(await warningsOf(() => sender.stop({ grace: 5_000 })), [])
+  t.strictSame(await captureWarnings(() => sender.stop({ grace: 5_000 })), [])
   await until(() => existsSync(join(to, 'last')))
   t.equal(readFileSync(join(to, 'last'), 'utf8'), '2')
 })

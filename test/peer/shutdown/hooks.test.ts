@@ -7,7 +7,7 @@ import { getPeerPort } from '../../../lib/peer/port.js'
 import { Servent } from '../../../lib/servent/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 
 const account = defineEntity('account', {
   state: () => 100,
@@ -35,7 +35,8 @@ async function clusterOf(count: number) {
 
 function lossesOf(peer: Telepathine): Record<string, number> {
   const sums: Record<string, number> = {}
-  for (const { what, count } of getPeerPort(peer).problems.losses.values()) sums[what] = (sums[what] ?? 0) + count
+  for (const { what, recordReport } of getPeerPort(peer).problems.losses.values())
+    sums[what] = (sums[what] ?? 0) + recordReport
   return sums
 }
 
@@ -117,7 +118,7 @@ t.test('when the grace period expires, aborted work is reported and unstarted wo
   for (let i = 0; i < 5; i++) void Promise.all([other.work.push('push'), other.work.enqueue('job')])
   await sim.run(500)
   other.work.serve('call', () => 'elsewhere')
-  const printed = await warningsOf(async () => t.ok((await stop({ grace: 1_000 })) < 3_000))
+  const printed = await captureWarnings(async () => t.ok((await stop({ grace: 1_000 })) < 3_000))
   await sim.run(500)
   t.strictSame(lossesOf(peer), { jobs: 4, calls: 3, pushes: 5, leaders: 1 })
   const logged = lines.reduce((sum, line) => sum + Number(/: (\d+)\)$/.exec(line)?.[1]), 0)
@@ -135,7 +136,7 @@ t.test('the last host does not start a queued entity call after the grace period
   const slow = new Entities(work, defineEntity('slow', { methods: { run: () => sleep(7_000 * ++begun) } }))
   const calls = Promise.allSettled([slow.get('a').run(), slow.get('a').run()])
   await sim.run(500)
-  await warningsOf(async () => t.ok((await stop({ grace: 0 })) < 1_000))
+  await captureWarnings(async () => t.ok((await stop({ grace: 0 })) < 1_000))
   t.match(await calls, [{ reason: { maybeExecuted: true } }, { reason: { maybeExecuted: false } }])
   t.strictSame([begun, lossesOf(peer)], [1, { calls: 1 }])
 })
@@ -166,7 +167,7 @@ t.test('a second stop() joins the first and can shorten its grace period', async
   work.serve('job', never, { durable: true })
   await work.enqueue('job')
   await sim.run(100)
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     const first = [peer.stop({ drainMS: 5_000, grace: Infinity }), peer.stop(), peer.stop({ grace: Infinity })]
     await sim.run(2_000)
     t.strictSame(lossesOf(peer), {})
@@ -347,7 +348,7 @@ t.test('stop() finishes even if a handler awaits it, and a handler that only cal
   work.serve('begin', () => (void peer.stop({ grace: 1_000 }), 'bye'))
   await sim.run(500)
   const calls = Promise.allSettled([other.work.request('await'), other.work.request('begin')])
-  await warningsOf(() => sim.run(3_000))
+  await captureWarnings(() => sim.run(3_000))
   t.match([hasEnded, await calls], [true, [{ status: 'rejected' }, { value: 'bye' }]])
   await stop()
 })
@@ -359,7 +360,7 @@ t.test('stop() with grace during startup stops the layers, and start() cuts a sh
   await sim.run(100)
   const stopped = peer.stop({ grace: 60_000 })
   await sim.run(100)
-  await warningsOf(() => peer.start())
+  await captureWarnings(() => peer.start())
   await sim.run(100)
   await stopped
   t.strictSame([getPeerPort(peer).isRunning, lossesOf(peer)], [true, { jobs: 1 }])
@@ -391,7 +392,7 @@ t.test('the last host reports the in-memory entity states that it drops', async 
   await sim.run(5_000)
   void Promise.all(['a', 'b', 'c'].map((key) => accounts.get(key).add(1)))
   await sim.run(500)
-  t.match(await warningsOf(() => peer.stop({ grace: 1_000 })), { 0: /is dropping its states of account/ })
+  t.match(await captureWarnings(() => peer.stop({ grace: 1_000 })), { 0: /is dropping its states of account/ })
   t.strictSame(lossesOf(peer), { states: 3 })
 })
 
@@ -435,7 +436,7 @@ t.test('failed attempts and dead letters emit events, and the log names the job 
   work.serve('mail', () => Promise.reject(error), { durable: true })
   const token = await work.enqueue('mail', 1, { attempts: 2 })
   peer.on('job:failed', (job) => events.push(['failed', job])).on('job:dead', (job) => events.push(['dead', job]))
-  t.strictSame(await warningsOf(() => sim.run(10_000)), [])
+  t.strictSame(await captureWarnings(() => sim.run(10_000)), [])
   t.strictSame(events, [
     ['failed', { name: 'mail', token, input: 1, attempt: 1, error }],
     ['failed', { name: 'mail', token, input: 1, attempt: 2, error }],

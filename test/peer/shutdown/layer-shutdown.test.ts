@@ -4,7 +4,7 @@ import { Actor, Agent, Mapper } from '../../../lib/nanite/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 
 /** Creates three peers that share a queue, on virtual time. The tests stop the first one. */
 async function setUp() {
@@ -127,7 +127,7 @@ t.test('a busy, stopping dispatcher keeps in-memory entity state if the other ho
   })
   await sim.run(5_000)
   const sums = work.request('twice').catch(String)
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     for (const each of [work, other]) await sim.run(500).then(() => void each.stop({ grace: 10_000 }))
     await sim.run(12_000)
   })
@@ -235,7 +235,7 @@ t.test('a job is aborted when the grace period expires, even if the queue is unr
   void work.stop({ grace: 500 }).then(() => (hasStopped = true))
   await sim.run(510)
   t.ok(signal?.aborted)
-  await warningsOf(() => sim.run(5_500))
+  await captureWarnings(() => sim.run(5_500))
   t.ok(hasStopped)
 })
 

@@ -1,8 +1,8 @@
 import t from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { kinds } from '../fixtures/stop-pairs.js'
 import { kindsOfGate, testTable } from '../fixtures/stop-table.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 for (const name of Object.keys(kinds)) if (!kindsOfGate.includes(name)) testTable(name)

@@ -1,7 +1,7 @@
 import t from 'tap'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { kindsOfGate, testTable } from '../fixtures/stop-table.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 for (const name of kindsOfGate) testTable(name)

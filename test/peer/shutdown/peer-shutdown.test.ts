@@ -2,7 +2,7 @@ import t from 'tap'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Simulation } from '../../../simulation/simulation.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 
 /** Creates a peer with a write that can't reach the only other peer, because of a partition. */
@@ -32,7 +32,7 @@ t.test('stop() rejects after timeoutMS and names the peers that have not confirm
 t.test('without timeoutMS, stop() resolves after 10 s and warns about unconfirmed writes', async (t) => {
   const { sim, peer } = await cutOff()
   const began = sim.now()
-  const warnings = await warningsOf(() => peer.stop())
+  const warnings = await captureWarnings(() => peer.stop())
   t.equal(Math.round((sim.now() - began) / 100), 100)
   t.match(warnings, [/did not confirm its last writes/])
 })
@@ -68,7 +68,7 @@ t.test('a stopping writer still emits peer:rejected if its last write is too lar
   const reasons: string[] = []
   writer.on('peer:rejected', ({ reason }) => reasons.push(reason))
   writer.set('key', 'x'.repeat(5_000))
-  await warningsOf(() => world.settle(writer.stop()))
+  await captureWarnings(() => world.settle(writer.stop()))
   t.match(reasons, [/leaves out entries .* its maxValueBytes is 1000/])
   await world.stop()
 })

@@ -2,7 +2,7 @@ import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { pubsub } from '../../../lib/pubsub/pubsub.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 
 const writes: Record<string, (peer: Telepathine) => unknown> = {
@@ -17,7 +17,7 @@ const advice = 'await peer.ready() before stop()'
 
 /** Stops the peer and returns the advice from each resulting warning, including delayed warnings. */
 async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[]> {
-  const warnings = await warningsOf(() => world.settle(peer.stop()).then(() => world.run(6_000)))
+  const warnings = await captureWarnings(() => world.settle(peer.stop()).then(() => world.run(6_000)))
   return warnings.map((warning) => warning.split('; ')[1])
 }
 

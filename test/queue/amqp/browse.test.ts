@@ -3,11 +3,11 @@ import { ReadProgress } from '../../../lib/queue/amqp/browse.js'
 
 t.test('a finished read ignores later errors', async (t) => {
   const reading = new ReadProgress(60_000, 'it took too long')
-  reading.progress()
+  reading.resetIdleTimer()
   t.equal(reading.isEnded, false)
   reading.end()
   reading.fail(new Error('too late'))
-  reading.progress()
+  reading.resetIdleTimer()
   await reading.ended
   t.equal(reading.isEnded, true)
 })

@@ -1,11 +1,11 @@
 import t from 'tap'
 import { AMQPEngine } from '../../../lib/queue/amqp/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Broker, job } from '../fixtures/broker.js'
 import { engine, persistMs, receiveOne } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('rabbitmq-server') ?? false
 

@@ -7,13 +7,13 @@ import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { AMQPEngine, open } from '../../../lib/queue/amqp/engine.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { Broker, job } from '../fixtures/broker.js'
 import { persistMs, receiving } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('rabbitmq-server') ?? false
 

@@ -1,13 +1,13 @@
 import { once } from 'node:events'
 import t from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { job } from '../fixtures/broker.js'
 import { engine, receiving, receiveOne } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('rabbitmq-server') ?? false
 

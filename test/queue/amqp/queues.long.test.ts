@@ -2,11 +2,11 @@ import amqp from 'amqplib'
 import t, { type Test } from 'tap'
 import { open } from '../../../lib/queue/amqp/engine.js'
 import type { Engine } from '../../../lib/queue/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { job } from '../fixtures/broker.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('rabbitmq-server') ?? false
 

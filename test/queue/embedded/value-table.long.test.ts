@@ -5,7 +5,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { requireCapability } from '../../../lib/queue/capabilities.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { besideReleases, releasedPackage } from '../../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage } from '../../fixtures/release.js'
 import { folder } from '../../work/fixtures/queued.js'
 
 /** Runs one job on the file queue, then prints its result and the number of job names that still have jobs. */
@@ -22,7 +22,7 @@ await work.stop()
 await queue.close()
 await peer.stop()`
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`release ${version} can use a file queue that contains values, and leaves them intact`, async (t) => {
     const url = `file://${await folder(t)}`
     await using queue = await openQueue(url)

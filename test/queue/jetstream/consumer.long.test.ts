@@ -4,12 +4,12 @@ import t, { type Test } from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { JetStreamEngine } from '../../../lib/queue/jetstream/engine.js'
 import { encodeOutcome } from '../../../lib/work/jobs/job.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { job } from '../fixtures/broker.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const result = { form: 0, bytes: new Uint8Array(1), blob: undefined } as const
 const done = encodeOutcome({ isDone: true, peer: 'p', attempt: 1, result })

@@ -6,12 +6,12 @@ import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { JetStreamEngine, open } from '../../../lib/queue/jetstream/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('nats-server') ?? false
 

@@ -4,11 +4,11 @@ import t, { type Test } from 'tap'
 import { requireCapability } from '../../../lib/queue/capabilities.js'
 import type { EngineLock } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()

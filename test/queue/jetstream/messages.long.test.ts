@@ -3,11 +3,11 @@ import { connect } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('nats-server') ?? false
 const outcome = Uint8Array.of(1)

@@ -63,7 +63,7 @@ t.test('reports a permanent error without retrying', async (t) => {
 t.test('creates missing streams, then retries the request', async (t) => {
   const { nats, messages } = answering(t, refusal(10_059), undefined)
   let restored = 0
-  messages.restore = async () => void restored++
+  messages.restoreStreams = async () => void restored++
   await messages.publish(['job', 's', 'token'], none)
   t.strictSame([nats.requests.length, restored], [3, 2])
 })

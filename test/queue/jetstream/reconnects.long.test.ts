@@ -3,11 +3,11 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import t from 'tap'
 import { errorMessage } from '../../../lib/common/thrown.js'
 import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test(
   'errors include why reconnecting failed, until it succeeds',

@@ -5,10 +5,10 @@ import type { NewJob } from '../../../lib/queue/engine.js'
 import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { StreamRecords } from '../../../lib/queue/jetstream/records.js'
 import { Streams } from '../../../lib/queue/jetstream/streams.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const job = (token: string): NewJob => ({
   token,

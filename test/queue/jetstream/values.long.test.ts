@@ -7,12 +7,12 @@ import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { Streams } from '../../../lib/queue/jetstream/streams.js'
 import { StreamValues } from '../../../lib/queue/jetstream/values.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { natsCluster } from '../fixtures/nats-cluster.js'
 import { missing, nats } from '../fixtures/servers.js'
 import { valueContract } from '../fixtures/value-contract.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const skip = missing('nats-server') ?? false
 const byte = (value: number): Uint8Array => Uint8Array.of(value)

@@ -11,7 +11,7 @@ import t, { type Test } from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/lmdb/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { childEnv, transpiled } from '../../fixtures/script.js'
+import { childEnv, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { contract } from '../fixtures/contract.js'
 import { controlContract } from '../fixtures/control-contract.js'
@@ -43,7 +43,7 @@ async function folderOf(t: Test): Promise<string> {
 /** Spawns a script from the `fixtures` directory. */
 function run(name: string, ...args: readonly string[]) {
   const script = fileURLToPath(new URL(`../fixtures/${name}${extname(import.meta.url)}`, import.meta.url))
-  return spawn(process.execPath, [...transpiled, script, ...args], {
+  return spawn(process.execPath, [...loaderFlags, script, ...args], {
     env: childEnv(),
     stdio: ['ignore', 'pipe', 'ignore'],
   })

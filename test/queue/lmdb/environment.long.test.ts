@@ -6,11 +6,11 @@ import t from 'tap'
 import { openEnvironment } from '../../../lib/queue/lmdb/environment.js'
 import type { Database } from '../../../lib/queue/lmdb/transaction.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { contract } from '../fixtures/contract.js'
 import type { TestQueue } from '../fixtures/workshop.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** Creates a queue whose instances share an LMDB environment with the `batch` method removed. */
 async function newQueue(keep = 3_600_000): Promise<TestQueue> {

@@ -6,16 +6,16 @@ import * as lmdb from 'lmdb'
 import t, { type Test } from 'tap'
 import { batchOptions, type Database, transact } from '../../../lib/queue/lmdb/transaction.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { childEnv, transpiled } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { childEnv, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { folder } from '../../work/fixtures/queued.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 function writer(t: Test, path: string, task: string) {
   const script = join(import.meta.dirname, `../fixtures/writing${extname(import.meta.url)}`)
-  const child = spawn(process.execPath, [...transpiled, script, path, task], { env: childEnv() })
+  const child = spawn(process.execPath, [...loaderFlags, script, path, task], { env: childEnv() })
   t.teardown(() => child.kill('SIGKILL'))
   return child
 }

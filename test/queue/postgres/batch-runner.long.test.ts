@@ -7,7 +7,7 @@ import { maxLinks, maxArgumentBytes } from '../../../lib/queue/postgres/sql/defi
 import { createTransactions } from '../../../lib/queue/postgres/transactions.js'
 import { toJobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { after, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
@@ -60,8 +60,8 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.teardown(() => client.end())
     const transactions = createTransactions(engine, engine.setup, engine.notices)
     const adapter = { query: (text: string, values: unknown[]) => client.query(text, values) }
-    t.strictSame(await warningsOf(() => transactions.add(client, job('a'), undefined)), [])
-    t.match(await warningsOf(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
+    t.strictSame(await captureWarnings(() => transactions.add(client, job('a'), undefined)), [])
+    t.match(await captureWarnings(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
   })
   t.jobs = 4
 

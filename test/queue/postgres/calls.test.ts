@@ -1,5 +1,5 @@
 import t from 'tap'
-import { batched, CallQueue } from '../../../lib/queue/postgres/calls.js'
+import { createBatchedFunction, CallQueue } from '../../../lib/queue/postgres/calls.js'
 
 t.test('a batch has at most one call per key, and is limited by count and size', async (t) => {
   const calls = new CallQueue<string, void>()
@@ -14,7 +14,7 @@ t.test('a batch has at most one call per key, and is limited by count and size',
 
 t.test('calls that get no result from a statement move to the next batch', async (t) => {
   const batches: number[][] = []
-  const double = batched(async (items: number[]) => {
+  const double = createBatchedFunction(async (items: number[]) => {
     batches.push(items)
     return items.slice(0, 2).map((n) => 2 * n)
   })
@@ -24,7 +24,7 @@ t.test('calls that get no result from a statement move to the next batch', async
 
 t.test('a failed statement also rejects the queued calls, but later calls succeed', async (t) => {
   const late: Promise<unknown>[] = []
-  const echo = batched(async (items: string[]): Promise<string[]> => {
+  const echo = createBatchedFunction(async (items: string[]): Promise<string[]> => {
     if (items[0] !== 'bad') return items
     late.push(echo('late').catch(({ message }: Error) => message))
     throw new Error('down')
@@ -35,7 +35,7 @@ t.test('a failed statement also rejects the queued calls, but later calls succee
 
 t.test('groups share a batch, and are served round-robin if their calls do not fit', async (t) => {
   const batches: string[][] = []
-  const send = batched(async (items: string[]) => (batches.push([...items]), items))
+  const send = createBatchedFunction(async (items: string[]) => (batches.push([...items]), items))
   await Promise.all(['a1', 'b1', 'a2'].map((item) => send(item, 0, item.charAt(0))))
   t.strictSame(batches.splice(0), [['a1', 'a2', 'b1']])
   const large = ['a1', 'a2', 'a3', 'b1']

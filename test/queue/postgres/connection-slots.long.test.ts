@@ -7,15 +7,15 @@ import { Telepathine } from '../../../lib/index.js'
 import { PgConnection } from '../../../lib/queue/postgres/connection.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPgbouncer, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, success, type Tapped, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 3
 
 const options = { skip: noPgbouncer ?? false }
@@ -195,7 +195,7 @@ t.test('while the server stays up', options, async (t) => {
     await sql(url, `create role app login password '${password}'`)
     await sql(url, `grant create on database ${new URL(url).pathname.slice(1)} to app`)
     await sql(url, 'revoke select on pg_stat_activity, pg_settings from public')
-    const warnings = await warningsOf(async () => {
+    const warnings = await captureWarnings(async () => {
       for (const round of ['a new schema', 'without pg_proc']) {
         const queue = await openQueue(url.replace('//telepathine:', '//app:'))
         await sql(url, `select pg_terminate_backend(pid, 5000) from pg_stat_activity where usename = 'app'`)

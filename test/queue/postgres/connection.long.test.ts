@@ -3,13 +3,13 @@ import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { earlier, job, success, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const errorOf = (call: Promise<unknown>): Promise<{ message?: string } | undefined> =>
   call.then(

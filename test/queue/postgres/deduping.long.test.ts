@@ -2,12 +2,12 @@ import type pg from 'pg'
 import t, { type Test } from 'tap'
 import type { DedupedJob, Delivery, Engine } from '../../../lib/queue/engine.js'
 import { createTransactions } from '../../../lib/queue/postgres/transactions.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres } from '../fixtures/postgres.js'
 import { earlier, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 function deduped(token: string, more: Partial<DedupedJob> = {}): DedupedJob {
   const bytes = Buffer.from(token)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { contract } from '../fixtures/contract.js'
 import { controlContract, type ForgetfulQueue } from '../fixtures/control-contract.js'
 import { dedupeContract } from '../fixtures/dedupe-contract.js'
@@ -20,7 +20,7 @@ const [variant] = process.argv.slice(2)
 const route = variant === 'pgbouncer' || variant === 'distant' ? variant : 'postgres'
 const skip = (route === 'pgbouncer' ? noPgbouncer : noPostgres) ?? false
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('a queue on PostgreSQL', { skip }, async (t) => {
   const server = await serverBy(route)

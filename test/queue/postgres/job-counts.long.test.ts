@@ -1,7 +1,7 @@
 /** Set `JOBS=1000000` to check the row counts with a larger queue. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { onCallContract } from '../../work/fixtures/on-call-contract.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { TestSchema } from './fixtures/engines.js'
@@ -23,7 +23,7 @@ function rowsOf(plan: Plan): number {
   return (plan.Plans ?? []).reduce((sum, each) => sum + rowsOf(each), own)
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('operator queries on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres({ autovacuum: 'off' })

@@ -9,9 +9,9 @@ import { Telepathine } from '../../../lib/index.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
-import { childEnv, top, transpiled } from '../../fixtures/script.js'
+import { childEnv, projectRoot, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { job, receiving, TestSchema } from './fixtures/engines.js'
 
@@ -86,8 +86,8 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     const program = `const { openQueue } = await import('./lib/work/index.ts')
       process.env.BEGUN = 'yes'
       await openQueue(process.argv[1]).catch(({ message }) => console.log(message))`
-    const flags = [...transpiled, '-r', `${folder}/once.cjs`, '--input-type=module', '-e', program, url]
-    const { stdout } = spawnSync(process.execPath, flags, { cwd: top, env: childEnv(), encoding: 'utf8' })
+    const flags = [...loaderFlags, '-r', `${folder}/once.cjs`, '--input-type=module', '-e', program, url]
+    const { stdout } = spawnSync(process.execPath, flags, { cwd: projectRoot, env: childEnv(), encoding: 'utf8' })
     t.match(stdout, /thread failed: twice; each --require or --import file runs again/)
   })
 
@@ -97,8 +97,8 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     const application = `import '${import.meta.resolve('pg')}'; import './0.mjs'`
     const folder = t.testdir({ ...Object.fromEntries(chain), 'application.mjs': application })
     const program = ['test/queue/postgres/fixtures/importing.mjs', `${pathToFileURL(folder).href}/application.mjs`, url]
-    const options = { cwd: top, env: childEnv(), encoding: 'utf8' } as const
-    const { stdout, stderr } = spawnSync(process.execPath, [...transpiled, ...program], options)
+    const options = { cwd: projectRoot, env: childEnv(), encoding: 'utf8' } as const
+    const { stdout, stderr } = spawnSync(process.execPath, [...loaderFlags, ...program], options)
     t.equal(stdout, 'importing\nopened\n', stderr)
   })
 
@@ -154,7 +154,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
         while (select expires from telepathine.processes) < first + 1500 loop perform pg_sleep(0.05); end loop; end $$`
       const program = `const client = new (require('pg').Client)(process.argv[1])
         client.connect().then(() => client.query(process.argv[2])).then(() => client.end())`
-      const options = { cwd: top, env: childEnv(), timeout: 30_000 }
+      const options = { cwd: projectRoot, env: childEnv(), timeout: 30_000 }
       t.equal(spawnSync(process.execPath, ['-e', program, url, waitForRenewals], options).status, 0)
     })
 
@@ -187,7 +187,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     })
 
     await t.test('supports after within a transaction, and cancel() right after the commit', async (t) => {
-      const warnings = await warningsOf(async () => {
+      const warnings = await captureWarnings(async () => {
         await client.query('begin')
         const first = await work.enqueue('note', 'first', { client, delay: 100 })
         const second = await work.enqueue('note', 'second', { client, after: [first] })
@@ -220,9 +220,9 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       ]
       for (const each of clients) {
         const enqueue = () => work.enqueue('unserved', '', { client: each })
-        t.match(await warningsOf(enqueue), [/^the client for "unserved" is not in a transaction/])
+        t.match(await captureWarnings(enqueue), [/^the client for "unserved" is not in a transaction/])
         await client.query('begin')
-        t.strictSame(await warningsOf(enqueue), [])
+        t.strictSame(await captureWarnings(enqueue), [])
         await client.query('rollback')
       }
     })
@@ -236,7 +236,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     await t.test('fails a job, or warns, if its dependency fails and expires before the commit', async (t) => {
       const [early, late] = [await work.enqueue('unserved', ''), await work.enqueue('unserved', '')]
       await work.cancel(early)
-      const warnings = await warningsOf(async () => {
+      const warnings = await captureWarnings(async () => {
         await client.query('begin')
         const heirs = [early, late].map((token) => ({ client, after: [token] }))
         const tokens = [await work.enqueue('note', 'early', heirs[0]), await work.enqueue('note', 'late', heirs[1])]

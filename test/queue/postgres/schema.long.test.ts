@@ -6,13 +6,13 @@ import * as presentCore from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { functionsVersion, type SchemaInfo } from '../../../lib/queue/postgres/wire.js'
 import * as presentWork from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { releasedPackage } from '../../fixtures/release.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { earlier, firstWithStores, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const present = { ...presentCore, ...presentWork }
 const lib = join(await releasedPackage(firstWithStores), 'dist/lib')
@@ -79,7 +79,7 @@ t.test('alongside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
   ] as const) {
     await t.test(`both releases work fully without migration privileges in a schema ${origin}`, async (t) => {
       const schema = await migrate()
-      const warnings = await warningsOf(async () => {
+      const warnings = await captureWarnings(async () => {
         const [ours, theirs] = [await start(t, present, plainUrl, schema), await start(t, old, plainUrl, schema)]
         t.strictSame([ours.version, theirs.version], [version, 2])
         await cooperate(t, ours, theirs, 'down')

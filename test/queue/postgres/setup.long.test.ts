@@ -5,13 +5,13 @@ import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { functionsVersion } from '../../../lib/queue/postgres/wire.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { after, earlier, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const tokenOf = async (engine: Engine): Promise<number> => {
   const lock = await engine.locks?.lock({ name: 'l', signal: new AbortController().signal, lost: () => undefined })
@@ -89,12 +89,12 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
       ${grants.map(([, grant]) => `${grant}plain;`).join('')}`)
     const url = server.url.replace('//telepathine:', '//plain:')
     const opening = async (): Promise<void> => (await openQueue(url, { name: schema.name })).close()
-    t.match(await warningsOf(opening), [new RegExp(`permission denied.*"telepathine sql ${schema.name}"`)])
+    t.match(await captureWarnings(opening), [new RegExp(`permission denied.*"telepathine sql ${schema.name}"`)])
     const before = await openAs(t, open, schema, 'plain')
     await runChain(before, before, 'before')
 
     for (const run of [1, 2]) await t.resolves(sql(server.url, schemaSql(schema.name)), `run ${run}`)
-    t.strictSame(await warningsOf(opening), [])
+    t.strictSame(await captureWarnings(opening), [])
     for (const role of ['plain', 'keeper']) await runChain(before, await openAs(t, open, schema, role), role)
     const owners = `select relowner::regrole::text as owner from pg_class where relnamespace = '@'::regnamespace
       union select proowner::regrole::text from pg_proc where pronamespace = '@'::regnamespace`

@@ -4,13 +4,13 @@ import t from 'tap'
 import { openPostgres } from '../../../lib/queue/postgres/open.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
 import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 5
 
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`

@@ -11,12 +11,12 @@ import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { top } from '../../fixtures/script.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { projectRoot } from '../../fixtures/script.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 const packages = ['pg@8.23.1', 'postgres@4.4.0', 'knex@3.3.0', 'drizzle-orm@0.45.4', 'kysely@0.28.21']
 
@@ -57,7 +57,7 @@ interface Driver {
 t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? false }, async (t) => {
   const folder = t.testdir({ 'package.json': '{ "type": "module" }' })
   await promisify(execFile)('npm', ['install', '--no-audit', '--no-fund', ...packages], { cwd: folder })
-  const guide = await readFile(join(top, 'docs/postgres.md'), 'utf8')
+  const guide = await readFile(join(projectRoot, 'docs/postgres.md'), 'utf8')
   const server = await postgres()
   t.teardown(() => server.remove())
 
@@ -86,7 +86,7 @@ t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? fals
         for (const input of inputs)
           tokens.push(await work.enqueue('echo', input, { client: clientOf(tx), after: tokens }))
       }
-      const warnings = await warningsOf(async () => {
+      const warnings = await captureWarnings(async () => {
         await t.rejects(
           transact((tx) => enqueueAll(tx).then(() => Promise.reject(new Error('undo')))),
           /undo/,
@@ -96,7 +96,7 @@ t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? fals
         t.ok((await Promise.all(tokens.map((token) => work.outcome(token)))).every((it, at) => it === inputs[at]))
       })
       t.strictSame(warnings, [])
-      t.match(await warningsOf(() => enqueueAll(db)), [/is not in a transaction/])
+      t.match(await captureWarnings(() => enqueueAll(db)), [/is not in a transaction/])
     })
   }
 })

@@ -5,25 +5,25 @@ import tls from 'node:tls'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { authority, certificate, noOpenssl } from '../../fixtures/issuer.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { presentPackage } from '../../fixtures/release.js'
+import { authority, certificate, skipWithoutOpenssl } from '../../fixtures/issuer.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { buildCurrentPackage } from '../../fixtures/release.js'
 import { childEnv } from '../../fixtures/script.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('a script passed with --eval can open a queue', { skip: missing('nats-server') ?? false }, async (t) => {
-  const [server, folder] = await Promise.all([nats(), presentPackage(t)])
+  const [server, folder] = await Promise.all([nats(), buildCurrentPackage(t)])
   t.teardown(() => server.remove())
   const entry = pathToFileURL(join(folder, 'dist/lib/work/index.js'))
   const code = `import { openQueue } from '${entry.href}'; await (await openQueue('${server.url}')).close()`
   await t.resolves(promisify(execFile)(process.execPath, ['--input-type=module', '--eval', code]))
 })
 
-t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? noOpenssl }, async (t) => {
-  const [server, folder] = await Promise.all([postgres(), presentPackage(t)])
+t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? skipWithoutOpenssl }, async (t) => {
+  const [server, folder] = await Promise.all([postgres(), buildCurrentPackage(t)])
   t.teardown(() => server.remove())
   const loaded = `import('${pathToFileURL(join(folder, 'dist/lib/work/index.js')).href}')`
   const opened = (url = JSON.stringify(server.url)): string => `${loaded}.then((it) => it.openQueue(${url}))`

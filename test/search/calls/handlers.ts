@@ -37,19 +37,19 @@ export class CallHandlers {
       await this.#sleep(1)
     }
     if (takesMs > 0 && this.maySleep) await this.#sleep(takesMs)
-    if (source !== undefined) return this.#send(behaviour, value, call)
+    if (source !== undefined) return this.#streamResults(behaviour, value, call)
     if (fails) throw new Error('failed on purpose')
     return value
   }
 
-  async #send(behaviour: HandlerBehavior, value: unknown, call: Call): Promise<unknown> {
+  async #streamResults(behaviour: HandlerBehavior, value: unknown, call: Call): Promise<unknown> {
     const { source, hangs } = behaviour
     if (source === 'emit') {
-      for await (const chunk of generate({ ...behaviour, hangs: false }, value)) await call.emit(chunk)
+      for await (const chunk of generateChunks({ ...behaviour, hangs: false }, value)) await call.emit(chunk)
       if (hangs === true && !call.signal.aborted) await once(call.signal, 'abort')
       return undefined
     }
-    const chunks = generate(behaviour, value)
+    const chunks = generateChunks(behaviour, value)
     if (source === 'generator') return chunks
     const close = this.#trackSource()
     const next = async (): Promise<IteratorResult<Chunk>> => {
@@ -88,7 +88,7 @@ export class CallHandlers {
   }
 }
 
-async function* generate({ chunks = 0, hangs, fails }: HandlerBehavior, value: unknown): AsyncGenerator<Chunk> {
+async function* generateChunks({ chunks = 0, hangs, fails }: HandlerBehavior, value: unknown): AsyncGenerator<Chunk> {
   for (let place = 0; place < chunks; place++) yield { place, value }
   if (hangs === true) await new Promise(() => undefined)
   if (fails) throw new Error('failed on purpose')

@@ -34,7 +34,7 @@ export class CallModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #calls = new Map<number, CallRecord>()
-  readonly #pending = new Set<CallRecord>()
+  readonly #pendingCalls = new Set<CallRecord>()
   #round = new RoundState()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -53,7 +53,7 @@ export class CallModel implements SubModel {
       case 'called': {
         const call = { ...fact, caller: process, workers: [], notExecutedCode: undefined }
         this.#calls.set(fact.id, call)
-        return void this.#pending.add(call)
+        return void this.#pendingCalls.add(call)
       }
       case 'executed':
       case 'answered':
@@ -119,7 +119,7 @@ export class CallModel implements SubModel {
   #checkOutcome(call: CallRecord, failure: FactOf<'failed'> | undefined): void {
     const { id, caller } = call
     const fails = (): string => `call ${id} of ${caller.label} fails with ${failure?.code}`
-    this.#pending.delete(call)
+    this.#pendingCalls.delete(call)
     this.#check('callEnds', !this.#isOverdue(call), () => `call ${id} of ${caller.label} ends after its deadline`)
     if (call.isProbe) this.#check('callSucceeds', failure === undefined || failure.code === 'ERR_OVERLOAD', fails)
     else if (call.workers.length > 0) {
@@ -145,9 +145,9 @@ export class CallModel implements SubModel {
   onSettled(): void {
     this.#checkPushes()
     this.#round = new RoundState()
-    for (const call of this.#pending) {
+    for (const call of this.#pendingCalls) {
       const { id, caller } = call
-      if (caller.end !== undefined) this.#pending.delete(call)
+      if (caller.end !== undefined) this.#pendingCalls.delete(call)
       else this.#check('callEnds', !this.#isOverdue(call), () => `call ${id} of ${caller.label} has no outcome`)
     }
   }
@@ -188,18 +188,18 @@ class RoundState {
   stoppedAt = -Infinity
   isNetworkHealthy = true
   #haveProcessesChanged = false
-  readonly #sawDeath = new Set<ProcessState>()
+  readonly #processesThatSawDeath = new Set<ProcessState>()
 
   onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'dropped') this.dropped += fact.count
     if (fact.is === 'killed') this.killedAt = fact.at
     if (fact.is === 'stopped') this.stoppedAt = fact.at
-    if (fact.is === 'peer:stop') this.#sawDeath.add(process)
+    if (fact.is === 'peer:stop') this.#processesThatSawDeath.add(process)
     if (fact.is === 'started' || fact.is === 'stopping' || fact.is === 'killed') this.#haveProcessesChanged = true
   }
 
   /** Whether a caller's set of workers may have changed since the cluster settled. */
   mayHaveMembershipChanged(caller: ProcessState): boolean {
-    return this.#haveProcessesChanged || this.#sawDeath.has(caller)
+    return this.#haveProcessesChanged || this.#processesThatSawDeath.has(caller)
   }
 }

@@ -6,7 +6,7 @@ import type { CallHost } from './host.js'
 import type { CallCommand, CallLimits } from './plan.js'
 
 /** How long handlers stay slow once the cluster starts to settle. After that, the overload ends. */
-const overloadMs = 40_000
+const overloadDurationMs = 40_000
 /** An upper bound on the number of workers in any run. */
 const maxGatherResponses = 100
 /** Buffers larger than this are sent without being copied, so the caller must not modify them. */
@@ -19,7 +19,7 @@ export class CallProgram {
   readonly #work: Dispatcher
   readonly #handlers: CallHandlers
   #openCalls = 0
-  #activity = 0
+  #activityCount = 0
   #settleCount = 0
   #dropped = 0
 
@@ -56,15 +56,15 @@ export class CallProgram {
   disarm(): void {
     const settleCount = this.#settleCount
     this.#handlers.mayBlock = false
-    this.#host.after(overloadMs, () => {
+    this.#host.after(overloadDurationMs, () => {
       if (settleCount === this.#settleCount) this.#handlers.maySleep = false
     })
   }
 
   /** Returns a number that keeps changing as long as calls are in flight. */
   activityCount(): number {
-    if (this.#openCalls + this.#handlers.sleeping > 0) this.#activity++
-    return this.#activity + this.#work.stats.served
+    if (this.#openCalls + this.#handlers.sleeping > 0) this.#activityCount++
+    return this.#activityCount + this.#work.stats.served
   }
 
   /** Called once the cluster has settled. Reports the resources that are still held, and re-enables slow handlers. */
@@ -109,7 +109,7 @@ export class CallProgram {
     }
     this.#openCalls--
     // This is treated as activity, because the worker only learns a moment later that the call has ended.
-    this.#activity++
+    this.#activityCount++
   }
 
   /** Makes a call, and resolves to all the values that it produced. */
@@ -121,13 +121,13 @@ export class CallProgram {
     if (kind === 'push') return work.push('echo', input, options).then(() => [])
     if (kind === 'gather') {
       const outcomes: { value?: unknown; error?: unknown }[] = []
-      await this.#read(command, work.gather('echo', input, { ttl: timeout, signal }), outcomes)
+      await this.#readValues(command, work.gather('echo', input, { ttl: timeout, signal }), outcomes)
       return outcomes.filter(({ error }) => error === undefined).map(({ value }) => value)
     }
     const values: Chunk[] = []
     let expected: number | undefined
     try {
-      if (await this.#read(command, work.stream<Chunk>('echo', input, options), values)) expected = chunks
+      if (await this.#readValues(command, work.stream<Chunk>('echo', input, options), values)) expected = chunks
       return values
     } finally {
       if (source !== undefined)
@@ -136,7 +136,7 @@ export class CallProgram {
   }
 
   /** Reads values into `into`, and resolves to false if it stopped before the end. */
-  async #read<T>({ readMs = 0, reads }: CallCommand, from: AsyncIterable<T>, into: T[]): Promise<boolean> {
+  async #readValues<T>({ readMs = 0, reads }: CallCommand, from: AsyncIterable<T>, into: T[]): Promise<boolean> {
     for await (const value of from) {
       if (into.push(value) === reads) return false
       if (readMs > 0) await new Promise<void>((resolve) => this.#host.after(readMs, resolve))

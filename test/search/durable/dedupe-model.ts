@@ -75,7 +75,7 @@ class DedupeIdModel {
       const isLater = Math.min(source.to, source.by.to) >= call.from
       this.#check('replace', isLater, at, () => `job ${job} did not replace the input of job ${source.command.job}`)
     }
-    if (source.command.dedupe?.replace !== true && !this.#mayHaveEndedUnrun(source.to)) {
+    if (source.command.dedupe?.replace !== true && !this.#mayHaveEndedWithoutRun(source.to)) {
       this.#check('replace', source.from <= call.to, at, () => `job ${source.command.job} has replaced job ${job}`)
     }
   }
@@ -94,8 +94,8 @@ class DedupeIdModel {
       this.#history
         .callsOf('cancel')
         .some(({ from, to }) => from <= until && to >= before.from - this.#longestHandlerMs)
-    if (token === call.response?.value || hadFault || this.#mayHaveEndedUnrun(until)) return
-    const hasStarted = this.#runs.some((run) => run.from <= until && this.#tokenOf(run.subject) === token)
+    if (token === call.response?.value || hadFault || this.#mayHaveEndedWithoutRun(until)) return
+    const hasStarted = this.#runs.some((run) => run.from <= until && this.#getJobToken(run.subject) === token)
     this.#check(
       'dedupe',
       hasStarted,
@@ -105,7 +105,7 @@ class DedupeIdModel {
   }
 
   /** Whether a waiting job may have expired by this time, or lost its last attempt when a worker was killed. */
-  #mayHaveEndedUnrun(at: number): boolean {
+  #mayHaveEndedWithoutRun(at: number): boolean {
     return (
       this.#history.processes.some(({ wasKilled, to }) => wasKilled && to <= at) ||
       [...this.#calls.values()].some(({ command, from }) => command.expiresInMs !== undefined && from <= at)
@@ -113,8 +113,8 @@ class DedupeIdModel {
   }
 
   #wasCancelled(job: unknown, at: number): boolean {
-    const token = this.#tokenOf(job)
-    return this.#wasCalled(['cancel'], at, (named) => token === undefined || this.#tokenOf(named) === token)
+    const token = this.#getJobToken(job)
+    return this.#wasCalled(['cancel'], at, (named) => token === undefined || this.#getJobToken(named) === token)
   }
 
   #wasCalled(ops: ('cancel' | 'retry')[], at: number, matches: (job: number) => boolean = () => true): boolean {
@@ -126,7 +126,7 @@ class DedupeIdModel {
       )
   }
 
-  #tokenOf(job: unknown): unknown {
+  #getJobToken(job: unknown): unknown {
     return this.#calls.get(job)?.response?.value
   }
 }

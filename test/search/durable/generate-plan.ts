@@ -38,8 +38,8 @@ class DurableStepGenerator {
   readonly #steps: Step[] = []
   /** A schedule is never redefined, so that all of its scheduled times are known. */
   readonly #schedules = new Map<string, Command>()
-  readonly #deduped = new Set<number>()
-  #jobs = 0
+  readonly #dedupedJobs = new Set<number>()
+  #jobCount = 0
   #poisonJobsLeft: number
 
   constructor(world: World, chosen: readonly Feature[], kinds: readonly FaultKind[], random: Random) {
@@ -56,35 +56,36 @@ class DurableStepGenerator {
       const machine = random.below(this.#world.machines)
       const chance = random.unit()
       if (this.#poisonJobsLeft > 0 && randomChance(random, 0.1)) this.#addPoisonJob(machine)
-      else if (chance < 0.35) for (let n = this.#oneOf(1, 1, 1, 3, 12); n > 0; n--) this.#add(machine, this.#job())
-      else if (chance < 0.75) this.#add(machine, this.#command())
+      else if (chance < 0.35)
+        for (let n = this.#oneOf(1, 1, 1, 3, 12); n > 0; n--) this.#addStep(machine, this.#createJob())
+      else if (chance < 0.75) this.#addStep(machine, this.#createCommand())
       else if (chance < 0.9) this.#addFault(machine)
-      else this.#add(machine, { op: 'start' })
-      this.#wait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
+      else this.#addStep(machine, { op: 'start' })
+      this.#addWait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
     }
     return this.#steps
   }
 
-  #job(): Command {
-    const step = this.#plainJob()
+  #createJob(): Command {
+    const step = this.#createPlainJob()
     if (!this.#features.includes('dedupe') || randomChance(this.#random, 0.3)) return step
-    this.#deduped.add(step.job)
+    this.#dedupedJobs.add(step.job)
     const dedupe = { id: this.#oneOf('x', 'x', 'y'), replace: randomChance(this.#random, 0.5) }
     return { ...step, isKeyed: false, after: [], dedupe }
   }
 
-  #plainJob(): JobStep {
-    const hasAfter = this.#features.includes('after') && this.#jobs > 0 && randomChance(this.#random, 0.5)
-    const after = hasAfter ? Array.from({ length: this.#oneOf(1, 1, 3) }, () => this.#recentJob()) : []
+  #createPlainJob(): JobStep {
+    const hasAfter = this.#features.includes('after') && this.#jobCount > 0 && randomChance(this.#random, 0.5)
+    const after = hasAfter ? Array.from({ length: this.#oneOf(1, 1, 3) }, () => this.#pickRecentJob()) : []
     return {
       op: 'enqueue',
-      job: this.#jobs++,
-      name: this.#name(),
+      job: this.#jobCount++,
+      name: this.#pickJobName(),
       delay: this.#oneOf(0, 0, 0, 0, 500, 8_000),
       attempts: this.#oneOf(1, 2, 5),
       priority: this.#oneOf(0, 0, 0, 7),
       isKeyed: randomChance(this.#random, 0.3),
-      after: after.filter((job) => !this.#deduped.has(job)),
+      after: after.filter((job) => !this.#dedupedJobs.has(job)),
       ...(randomChance(this.#random, 0.1) && { expiresInMs: this.#oneOf(50, 3_000) }),
       takesMs: this.#oneOf(0, 0, 5, 100, 1_500),
       throws: this.#oneOf(0, 0, 0, 0, 1, 5),
@@ -100,24 +101,25 @@ class DurableStepGenerator {
     this.#poisonJobsLeft--
     const healthy = { delay: 0, attempts: 5, throws: 0, takesMs: 1_500 }
     const [before, after] = [this.#oneOf(0, 1, 6), this.#oneOf(0, 3, 12)]
-    if (randomChance(this.#random, 0.3)) this.#add(machine, { ...this.#plainJob(), ...healthy, takesMs: 70_000 })
+    if (randomChance(this.#random, 0.3))
+      this.#addStep(machine, { ...this.#createPlainJob(), ...healthy, takesMs: 70_000 })
     for (let n = -before; n <= after; n++) {
       const kills = n === 0 && { isKeyed: false, killsInMs: this.#oneOf(0, 0, 5, 700) }
-      this.#add(machine, { ...this.#plainJob(), ...healthy, ...kills })
+      this.#addStep(machine, { ...this.#createPlainJob(), ...healthy, ...kills })
     }
   }
 
-  #command(): Command {
+  #createCommand(): Command {
     const feature = pick(this.#random, this.#features)
     switch (feature) {
       case 'cancel':
-        return { op: 'cancel', job: this.#recentJob() }
+        return { op: 'cancel', job: this.#pickRecentJob() }
       case 'retry':
-        return { op: this.#oneOf('retry', 'retry', 'discard'), job: this.#recentJob() }
+        return { op: this.#oneOf('retry', 'retry', 'discard'), job: this.#pickRecentJob() }
       case 'pause':
-        return { op: this.#oneOf('pause', 'resume'), name: this.#name() }
+        return { op: this.#oneOf('pause', 'resume'), name: this.#pickJobName() }
       case 'limit':
-        return { op: 'limit', name: this.#name(), perSecond: this.#oneOf(0, 1, 2, 5, 50) }
+        return { op: 'limit', name: this.#pickJobName(), perSecond: this.#oneOf(0, 1, 2, 5, 50) }
       case 'lock':
         return {
           op: 'lock',
@@ -126,13 +128,13 @@ class DurableStepGenerator {
           wait: this.#oneOf(0, 100, 9_000),
         }
       case 'schedule':
-        return this.#schedule(this.#oneOf(...scheduleIds))
+        return this.#getScheduleCommand(this.#oneOf(...scheduleIds))
       default:
-        return this.#job()
+        return this.#createJob()
     }
   }
 
-  #schedule(id: string): Command {
+  #getScheduleCommand(id: string): Command {
     const command = this.#schedules.get(id) ?? {
       op: 'schedule',
       id,
@@ -150,38 +152,39 @@ class DurableStepGenerator {
     const ms = this.#oneOf(30, 1_000, 4_000, 15_000)
     if (op === undefined) return
     if (op === 'outage') this.#addOutage(machine)
-    else if (op === 'fail') this.#add(machine, { op, ms, failures: this.#oneOf(0.05, 0.3, 0.8) })
-    else if (op === 'jump') this.#add(machine, { op, ms, byMs: this.#oneOf(-dayMs, -4_000, 4_000, 30 * dayMs) })
-    else if (op !== 'crash' && op !== 'stop') this.#add(machine, { op, ms })
+    else if (op === 'fail') this.#addStep(machine, { op, ms, failures: this.#oneOf(0.05, 0.3, 0.8) })
+    else if (op === 'jump') this.#addStep(machine, { op, ms, byMs: this.#oneOf(-dayMs, -4_000, 4_000, 30 * dayMs) })
+    else if (op !== 'crash' && op !== 'stop') this.#addStep(machine, { op, ms })
     else {
-      this.#add(machine, op === 'crash' ? { op } : { op, grace: this.#oneOf(0, 200, 5_000) })
-      this.#wait(this.#oneOf(0, 100, ms))
-      if (randomChance(this.#random, 0.8)) this.#add(machine, { op: 'start' })
+      this.#addStep(machine, op === 'crash' ? { op } : { op, grace: this.#oneOf(0, 200, 5_000) })
+      this.#addWait(this.#oneOf(0, 100, ms))
+      if (randomChance(this.#random, 0.8)) this.#addStep(machine, { op: 'start' })
     }
   }
 
   /** Terminates all processes, so that scheduled times are missed. */
   #addOutage(first: number): void {
     const machines = Array.from({ length: this.#world.machines }, (_, machine) => machine)
-    for (const machine of machines) this.#add(machine, this.#oneOf<Fault>({ op: 'crash' }, { op: 'stop', grace: 200 }))
-    this.#wait(this.#oneOf(8_000, 15_000, 45_000))
-    for (const machine of this.#oneOf([first], machines)) this.#add(machine, { op: 'start' })
-    this.#wait(this.#oneOf(0, 4_000))
+    for (const machine of machines)
+      this.#addStep(machine, this.#oneOf<Fault>({ op: 'crash' }, { op: 'stop', grace: 200 }))
+    this.#addWait(this.#oneOf(8_000, 15_000, 45_000))
+    for (const machine of this.#oneOf([first], machines)) this.#addStep(machine, { op: 'start' })
+    this.#addWait(this.#oneOf(0, 4_000))
   }
 
-  #add(machine: number, step: Command | Fault): void {
+  #addStep(machine: number, step: Command | Fault): void {
     this.#steps.push({ ...(step.op === 'stop' ? varyStop(step, this.#steps.length) : step), machine })
   }
 
-  #wait(ms: number): void {
+  #addWait(ms: number): void {
     if (ms > 0) this.#steps.push({ op: 'wait', ms })
   }
 
-  #recentJob(): number {
-    return Math.max(0, this.#jobs - 1 - this.#random.below(this.#oneOf(1, 4, 20)))
+  #pickRecentJob(): number {
+    return Math.max(0, this.#jobCount - 1 - this.#random.below(this.#oneOf(1, 4, 20)))
   }
 
-  #name(): string {
+  #pickJobName(): string {
     return this.#oneOf(...Object.keys(this.#world.names))
   }
 

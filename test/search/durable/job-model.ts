@@ -16,14 +16,14 @@ export class JobModel {
   readonly #check: Check
   readonly #enqueues: Map<number, CommandCall<JobStep>>
   /** The longest time between the engine dispatching a job and its handler starting, if there are no faults. */
-  readonly #slackMs: number
+  readonly #maxStartDelayMs: number
 
   constructor(world: World, history: DurableHistory, check: Check) {
     this.#world = world
     this.#history = history
     this.#check = check
     this.#enqueues = new Map(history.callsOf('enqueue').map((call) => [call.command.job, call]))
-    this.#slackMs = 1 + 4 * world.latencyMs[1]
+    this.#maxStartDelayMs = 1 + 4 * world.latencyMs[1]
   }
 
   check(): void {
@@ -37,7 +37,7 @@ export class JobModel {
       if (!this.#mayBeDuplicated(enqueue)) checkRetries(runs, this.#check)
     }
     this.#checkQuarantine()
-    this.#checkBystanders()
+    this.#checkHealthyJobsSurvive()
     for (const name of Object.keys(this.#world.names)) {
       const runs = this.#history.handlers.filter(
         ({ subject }) => this.#enqueues.get(subject as number)?.command.name === name,
@@ -67,7 +67,7 @@ export class JobModel {
     // The outcome may already have been removed by the time the token is known.
     const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayBeAffectedByClockJump(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
-    const changes = this.#callsAbout(job, 'retry', 'discard', 'cancel')
+    const changes = this.#getCallsForJob(job, 'retry', 'discard', 'cancel')
     seen.forEach(({ at, code, value }, i) => {
       const isTrue =
         code === undefined
@@ -99,7 +99,7 @@ export class JobModel {
   #checkCancellations(enqueue: CommandCall<JobStep>, runs: readonly Execution[]): void {
     const { job } = enqueue.command
     if (this.#mayBeDuplicated(enqueue)) return
-    for (const { response, to } of this.#callsAbout(job, 'cancel', 'discard')) {
+    for (const { response, to } of this.#getCallsForJob(job, 'cancel', 'discard')) {
       if (response?.value !== true) continue
       const wrong = this.#history.outcomes.find(
         (each) => each.job === job && (each.code === undefined || (each.at > to && each.code !== 'ERR_ABORTED')),
@@ -117,7 +117,7 @@ export class JobModel {
     } = enqueue
     const history = this.#history
     if (this.#mayBeDuplicated(enqueue)) return
-    const retries = this.#callsAbout(job, 'retry').filter(({ response }) => response?.value !== false).length
+    const retries = this.#getCallsForJob(job, 'retry').filter(({ response }) => response?.value !== false).length
     // An attempt that was aborted by a graceful shutdown doesn't count.
     const counted = runs.filter(({ end, by, to }) => end !== 'aborted' && !(to >= by.leavesAt && !by.wasKilled))
     const isWithin = counted.length <= attempts * (retries + 1) && runs.every(({ count }) => count <= attempts)
@@ -147,7 +147,7 @@ export class JobModel {
     const quarantined = handlers.filter(({ subject, from }) => {
       const enqueue = this.#enqueues.get(subject as number)
       if (enqueue === undefined || enqueue.command.dedupe !== undefined || this.#mayBeDuplicated(enqueue)) return false
-      if (this.#callsAbout(enqueue.command.job, 'retry').some((call) => call.from <= from)) return false
+      if (this.#getCallsForJob(enqueue.command.job, 'retry').some((call) => call.from <= from)) return false
       const lost = handlers.filter((run) => run.subject === subject && run.end === undefined && run.by.to < from)
       return lost.filter(({ by }) => by.wasKilled).length >= maxWorkerLosses
     })
@@ -159,10 +159,10 @@ export class JobModel {
     }
   }
 
-  #checkBystanders(): void {
+  #checkHealthyJobsSurvive(): void {
     const { processes, outcomes, endedAt } = this.#history
     const [killer, ...others] = new Set(processes.flatMap((life) => (life.wasKilled ? [life.killedByJob] : [])))
-    if (killer === undefined || others.length > 0 || this.#callsAbout(killer, 'retry').length > 0) return
+    if (killer === undefined || others.length > 0 || this.#getCallsForJob(killer, 'retry').length > 0) return
     // While the queue is failing, a process that shuts down may be unable to return its jobs.
     if (this.#history.hadFault(['fail', 'away'], 0, Infinity)) return
     for (const [job, { command }] of this.#enqueues) {
@@ -183,7 +183,7 @@ export class JobModel {
       // A dependency whose token is unknown is treated as finished.
       const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
       const storedAt = Math.min(to, run.from)
-      if (storedAt >= endedAt + this.#world.keepMs - this.#slackMs) continue
+      if (storedAt >= endedAt + this.#world.keepMs - this.#maxStartDelayMs) continue
       if (history.hadFault(['jump'], enqueue.from, storedAt)) continue
       const isDone = history.handlers.some(
         (each) => each.subject === first && each.end === 'returned' && each.to <= run.from,
@@ -222,9 +222,9 @@ export class JobModel {
       for (const [i, first] of started.entries()) {
         for (const [later, last] of started.slice(i + 1, i + 40).entries()) {
           // After a stall, a process immediately starts all the jobs that it received in the meantime.
-          if (history.hadFault(['stall', 'jump'], first.from - this.#slackMs - 1_000, last.from)) continue
+          if (history.hadFault(['stall', 'jump'], first.from - this.#maxStartDelayMs - 1_000, last.from)) continue
           const ms = last.from - first.from
-          const holds = later + 2 <= 1 + Math.ceil((perSecond * (ms + this.#slackMs + burstMs)) / 1_000)
+          const holds = later + 2 <= 1 + Math.ceil((perSecond * (ms + this.#maxStartDelayMs + burstMs)) / 1_000)
           this.#check('limit', holds, last.from, () => `${later + 2} jobs began in ${ms} ms, at ${perSecond} a second`)
         }
       }
@@ -233,10 +233,13 @@ export class JobModel {
 
   /** Whether the engine definitely dispatched this run after time `at`. */
   #wasDispatchedAfter({ from, by }: Execution, at: number): boolean {
-    return from > at + this.#slackMs && !this.#history.hadFault(['stall'], at - this.#slackMs, from, by.machine)
+    return (
+      from > at + this.#maxStartDelayMs &&
+      !this.#history.hadFault(['stall'], at - this.#maxStartDelayMs, from, by.machine)
+    )
   }
 
-  #callsAbout(job: number, ...ops: ('cancel' | 'retry' | 'discard')[]): CommandCall[] {
+  #getCallsForJob(job: number, ...ops: ('cancel' | 'retry' | 'discard')[]): CommandCall[] {
     return this.#history.callsOf(...ops).filter(({ command }) => command.job === job)
   }
 }

@@ -29,8 +29,8 @@ class DurableOperator {
   readonly #context: DurableContext
   readonly #programs: DurableProgram[]
   /** A fault-free peer that only reads outcomes. It doesn't serve jobs or run schedules. */
-  readonly #observer: Dispatcher
-  readonly #lastSeen = new Map<number, string>()
+  readonly #outcomeReader: Dispatcher
+  readonly #lastOutcomeByJob = new Map<number, string>()
   /** The faults that are currently active, by kind and machine. */
   readonly #activeFaults: ActiveFaults
 
@@ -44,7 +44,7 @@ class DurableOperator {
     const onEnqueued = (job: number, token: string): void => {
       tokens.set(job, token)
       // Read the outcome as soon as it exists, because a process whose clock is ahead can remove it between polls.
-      this.#observer.outcome(token).then(
+      this.#outcomeReader.outcome(token).then(
         () => this.#pollOutcome(job, token),
         () => this.#pollOutcome(job, token),
       )
@@ -53,7 +53,7 @@ class DurableOperator {
     const { outside } = getPeerPort(observer).clock.simulated as SimulatedProcess
     const crash = (machine: number): void => {
       sim.crash(machine)
-      outside.after(restartDelayMs, () => this.#start(machine))
+      outside.after(restartDelayMs, () => this.#startProcess(machine))
     }
     this.#context = { world, queue, history: new DurableHistory(), tokens, now: () => sim.now(), onEnqueued, crash }
     queue.setFaults({ latencyMs: world.latencyMs })
@@ -61,7 +61,7 @@ class DurableOperator {
     queue.of(observer).setFaults({})
     // Without `records`, the observer runs no schedules, so scheduled times are missed while all programs are down.
     Object.assign(queue.of(observer).engine, { records: undefined })
-    this.#observer = new Dispatcher(observer, { queue })
+    this.#outcomeReader = new Dispatcher(observer, { queue })
     observer.every(pollIntervalMs, () => tokens.forEach((token, job) => this.#pollOutcome(job, token)))
   }
 
@@ -74,7 +74,7 @@ class DurableOperator {
     for (let machine = 0; machine < world.machines; machine++) await this.#performStep({ op: 'start', machine })
     await this.#activeFaults.wait(1_000)
     const killed = (): number => history.processes.filter(({ killedByJob }) => killedByJob !== undefined).length
-    const isBusy = (): boolean => [...tokens.keys()].some((job) => !this.#lastSeen.has(job))
+    const isBusy = (): boolean => [...tokens.keys()].some((job) => !this.#lastOutcomeByJob.has(job))
     // A job that kills a process is also a fault, so the recovery starts over whenever that happens.
     for (let before = -1; before < killed();) {
       before = killed()
@@ -95,14 +95,14 @@ class DurableOperator {
     const { machine } = step
     const program = this.#programs[machine] as DurableProgram
     if (step.op === 'start') {
-      return this.#start(machine) ? this.#activeFaults.wait(0) : undefined
+      return this.#startProcess(machine) ? this.#activeFaults.wait(0) : undefined
     }
     if (!program.isRunning) return
     switch (step.op) {
       case 'crash':
         // Let pending promises settle, so that only latency can put a kill between a queue operation and its response.
         await this.#activeFaults.wait(0)
-        program.ended(true)
+        program.recordExit(true)
         return this.#sim.crash(machine)
       case 'stall':
       case 'cut':
@@ -119,10 +119,10 @@ class DurableOperator {
   }
 
   /** Starts a process, unless the machine already has one that isn't shutting down. Returns true if it started one. */
-  #start(machine: number): boolean {
+  #startProcess(machine: number): boolean {
     const program = this.#programs[machine] as DurableProgram
     if (program.isRunning) return false
-    program.ended(true)
+    program.recordExit(true)
     this.#programs[machine] = new DurableProgram(this.#context, machine, this.#sim.restart(machine))
     return true
   }
@@ -152,13 +152,13 @@ class DurableOperator {
   }
 
   #pollOutcome(job: number, token: string): void {
-    void this.#observer.peek(token).then((outcome) => {
+    void this.#outcomeReader.peek(token).then((outcome) => {
       if (outcome === undefined) return
       const { value } = outcome
       const error = outcome.error as TelepathineError | undefined
       const seen = JSON.stringify([value, error?.code, error?.message])
-      if (this.#lastSeen.get(job) === seen) return
-      this.#lastSeen.set(job, seen)
+      if (this.#lastOutcomeByJob.get(job) === seen) return
+      this.#lastOutcomeByJob.set(job, seen)
       this.#context.history.outcomes.push({ at: this.#sim.now(), job, code: error?.code, value })
     })
   }

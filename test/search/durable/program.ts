@@ -44,7 +44,7 @@ export class DurableProgram {
     this.#work = new Dispatcher(peer, { queue })
     peer.on('error', (error: unknown) => this.#recordUnexpectedError(error))
     for (const [name, concurrency] of Object.entries(world.names)) {
-      this.#work.serve(name, (step: JobStep, call) => this.#handle(step, call), { durable: true, concurrency })
+      this.#work.serve(name, (step: JobStep, call) => this.#handleJob(step, call), { durable: true, concurrency })
     }
     for (const id of scheduleIds) {
       this.#work.serve(
@@ -55,7 +55,7 @@ export class DurableProgram {
         { durable: true },
       )
     }
-    if (world.leads) this.#work.lead('leader', (hold) => this.#hold('leader', hold, 20_000))
+    if (world.leads) this.#work.lead('leader', (hold) => this.#holdLock('leader', hold, 20_000))
   }
 
   get isRunning(): boolean {
@@ -69,7 +69,7 @@ export class DurableProgram {
     const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
     const call: CommandCall = { command: given, by: this.life, from: this.#context.now(), to: Infinity }
     history.calls.push(call)
-    this.#perform(given).then(
+    this.#performCommand(given).then(
       (value) => {
         if (!this.#isAlive) return
         call.to = this.#context.now()
@@ -83,7 +83,7 @@ export class DurableProgram {
     )
   }
 
-  async #perform(command: Command): Promise<unknown> {
+  async #performCommand(command: Command): Promise<unknown> {
     const work = this.#work
     switch (command.op) {
       case 'enqueue':
@@ -98,7 +98,7 @@ export class DurableProgram {
       case 'limit':
         return work.limit(command.name, command.perSecond || Infinity)
       case 'lock':
-        return this.queue.lock(command.name, (hold) => this.#hold(command.name, hold, command.takesMs), {
+        return this.queue.lock(command.name, (hold) => this.#holdLock(command.name, hold, command.takesMs), {
           wait: command.wait,
         })
       default: {
@@ -124,7 +124,7 @@ export class DurableProgram {
     return isKeyed ? add().catch(add) : add()
   }
 
-  async #handle({ job, takesMs, throws, heeds, killsInMs }: JobStep, { attempt, signal }: JobCall): Promise<number> {
+  async #handleJob({ job, takesMs, throws, heeds, killsInMs }: JobStep, { attempt, signal }: JobCall): Promise<number> {
     const spent = this.#simulateWork(this.#context.history.handlers, job, attempt, signal, takesMs, heeds)
     if (killsInMs === 0) this.#kill(job)
     else if (killsInMs !== undefined) this.#clock.after(killsInMs, () => this.#kill(job))
@@ -138,11 +138,11 @@ export class DurableProgram {
   #kill(job: number): void {
     if (!this.#isAlive) return
     this.life.killedByJob = job
-    this.ended(true)
+    this.recordExit(true)
     this.#context.crash(this.life.machine)
   }
 
-  async #hold(name: string, { token, signal }: LockHold, takesMs: number): Promise<void> {
+  async #holdLock(name: string, { token, signal }: LockHold, takesMs: number): Promise<void> {
     await this.#simulateWork(this.#context.history.holds, name, token, signal, takesMs, true)
   }
 
@@ -184,21 +184,21 @@ export class DurableProgram {
     const { life } = this
     const { now } = this.#context
     life.leavesAt = now()
-    const called = (drainMs: number, graceMs: number): void => {
+    const onStopCalled = (drainMs: number, graceMs: number): void => {
       life.drainEndsAt = Math.min(life.drainEndsAt ?? Infinity, now() + drainMs)
       life.graceEndsAt = Math.min(life.graceEndsAt ?? Infinity, now() + drainMs + graceMs)
     }
     try {
-      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, called })
+      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, onStopCalled })
       await this.queue.close()
       await this.#peer.stop()
     } catch (error) {
       if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#recordUnexpectedError(error)
     }
-    this.ended(false)
+    this.recordExit(false)
   }
 
-  ended(wasKilled: boolean): void {
+  recordExit(wasKilled: boolean): void {
     if (!this.#isAlive) return
     const { life } = this
     const { handlers, holds } = this.#context.history

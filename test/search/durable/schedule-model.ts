@@ -59,7 +59,7 @@ function checkTimes(
       check('missed', mayBeLast || !hasJob, time, message)
     }
     if (overlap === 'skip') continue
-    const decidedAt = latestDecisionTime(history, to, time)
+    const decidedAt = getSchedulingDeadline(history, to, time)
     // A peer that starts later treats this time as missed, and may decide sooner than a running peer that has a fault.
     const isInTime = !history.processes.some(
       ({ from }) => from > time + missedAfterMs - roundingMs && from <= decidedAt,
@@ -77,7 +77,7 @@ function wasAnyProcessUp({ processes }: DurableHistory, from: number, to: number
 /**
  * Returns the time by which some process, allowing for its faults, must have enqueued or skipped the job for `time`.
  */
-function latestDecisionTime({ processes, faults }: DurableHistory, definedAt: number, time: number): number {
+function getSchedulingDeadline({ processes, faults }: DurableHistory, definedAt: number, time: number): number {
   return Math.min(
     ...processes.map(({ machine, from, leavesAt }) => {
       let at = Math.max(time, from, definedAt + pollIntervalMs) + maxSchedulingMs

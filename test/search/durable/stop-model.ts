@@ -2,7 +2,7 @@ import type { DurableHistory } from './history.js'
 import type { Check } from './rules.js'
 
 /** A shutdown checks its deadlines periodically, so it can be this late. */
-const slackMs = 11
+const graceToleranceMs = 11
 
 export function checkShutdowns(history: DurableHistory, check: Check): void {
   for (const { by, subject, from, to, wasWithdrawn } of history.handlers) {
@@ -10,7 +10,12 @@ export function checkShutdowns(history: DurableHistory, check: Check): void {
     // A stalled process runs its timers late.
     if (to < leavesAt || by.wasKilled || history.hadFault(['stall'], leavesAt, to, machine)) continue
     check('refuses', from <= drainEndsAt + 1, from, () => `${machine} begins ${subject} while it stops`)
-    check('grace', to <= graceEndsAt + slackMs, to, () => `${subject} runs ${to - graceEndsAt} ms past the grace`)
+    check(
+      'grace',
+      to <= graceEndsAt + graceToleranceMs,
+      to,
+      () => `${subject} runs ${to - graceEndsAt} ms past the grace`,
+    )
     if (wasWithdrawn === true) check('grace', to + 1 >= graceEndsAt, to, () => `${subject} is aborted within the grace`)
   }
 }

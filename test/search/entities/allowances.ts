@@ -16,13 +16,13 @@ const seedPeerCount = 3
 const abandonAfterMs = 30_000
 
 /** Implements the exceptions that the entity guarantees list. The rules allow no others. */
-export class Allowances {
+export class GuaranteeExceptions {
   readonly world: World
   readonly history: EntityHistory
   /** Whether the only disruptions were joins and graceful shutdowns, each while another host stayed up. */
   readonly isGraceful: boolean
   /** The names of the exceptions that this run relied on. */
-  readonly used = new Set<string>()
+  readonly usedExceptions = new Set<string>()
 
   constructor(world: World, history: EntityHistory) {
     this.world = world
@@ -46,7 +46,7 @@ export class Allowances {
    * The time from which each key must have a single owner and lose no state. Without a queue, a run with faults only
    * guarantees this once they have healed.
    */
-  get safeFrom(): number {
+  get guaranteedFrom(): number {
     return this.world.hasQueue || this.isGraceful ? 0 : this.history.healedAt
   }
 
@@ -103,7 +103,7 @@ export class Allowances {
   }
 
   #markUsed(name: string): true {
-    this.used.add(name)
+    this.usedExceptions.add(name)
     return true
   }
 }

@@ -1,5 +1,5 @@
 import { recoveryTimeMs } from './plan.js'
-import type { Allowances } from './allowances.js'
+import type { GuaranteeExceptions } from './allowances.js'
 import { type EntityCall, valueAfter, type MethodRun } from './history.js'
 import { findDeadEnd, type Operation } from './linearizable.js'
 import type { Check } from './rules.js'
@@ -7,18 +7,18 @@ import type { Check } from './rules.js'
 const expectedCodes = /^ERR_(TIMEOUT|ABORTED|BUSY|STOPPED|PEER_LOST|QUEUE|HANDLER|NO_WORKER)$/
 
 /** Checks the outcome of every call, and that each key's calls are linearizable. */
-export function checkCalls(allowances: Allowances, check: Check): void {
-  const { world, history, safeFrom } = allowances
+export function checkCalls(allowances: GuaranteeExceptions, check: Check): void {
+  const { world, history, guaranteedFrom } = allowances
   for (const call of history.calls) checkOutcome(allowances, call, check)
   for (let key = 0; key < world.keys; key++) {
-    const calls = history.calls.filter(({ step, from }) => step.key === key && from >= safeFrom)
+    const calls = history.calls.filter(({ step, from }) => step.key === key && from >= guaranteedFrom)
     const strict = calls.flatMap((call) => toOperation(allowances, call) ?? [])
     // The state that survived the faults is unknown, so assume that it is whatever the first call found.
-    if (safeFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
+    if (guaranteedFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
     let end = findDeadEnd(strict)
     if (end !== undefined) {
       end = findDeadEnd(strict.map((operation) => allowStaleRead(allowances, operation)))
-      allowances.used.add('stale:refuse')
+      allowances.usedExceptions.add('stale:refuse')
     }
     check('linearizable', end === undefined, end?.operation.to ?? 0, () => {
       return `call ${end?.operation.id} of k${key} found ${end?.operation.found} where the state was ${end?.value}`
@@ -26,7 +26,7 @@ export function checkCalls(allowances: Allowances, check: Check): void {
   }
 }
 
-function checkOutcome(allowances: Allowances, call: EntityCall, check: Check): void {
+function checkOutcome(allowances: GuaranteeExceptions, call: EntityCall, check: Check): void {
   const { history } = allowances
   const { id, step, by, from, runs, error, response } = call
   const to = Math.min(call.to, by.to, Number.MAX_VALUE)
@@ -59,7 +59,7 @@ function checkOutcome(allowances: Allowances, call: EntityCall, check: Check): v
  * Whether a call would have failed even without a handoff, or overlapped a method that is too slow for a handoff to
  * wait for.
  */
-function wouldFailAnyway({ world, history }: Allowances, { step, by, from, to, error }: EntityCall): boolean {
+function wouldFailAnyway({ world, history }: GuaranteeExceptions, { step, by, from, to, error }: EntityCall): boolean {
   if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000 || step.surge !== undefined) return true
   if (error?.code === 'ERR_HANDLER' && step.method === 'throw') return true
   if (error?.code === 'ERR_BUSY') return world.maxWaiting < 100
@@ -72,7 +72,7 @@ function wouldFailAnyway({ world, history }: Allowances, { step, by, from, to, e
 }
 
 /** Converts a call to a register operation, or returns undefined if it neither changed nor returned the state. */
-function toOperation(allowances: Allowances, call: EntityCall): Operation | undefined {
+function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operation | undefined {
   const { history } = allowances
   const { id, step, from, to, response, error } = call
   const [run] = call.runs
@@ -92,7 +92,7 @@ function toOperation(allowances: Allowances, call: EntityCall): Operation | unde
 }
 
 /** Allows a read on an owner whose port refuses connections to return the state from when that owner was replaced. */
-function allowStaleRead(allowances: Allowances, operation: Operation): Operation {
+function allowStaleRead(allowances: GuaranteeExceptions, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]
   if (run === undefined || operation.found !== operation.left) return operation
   return { ...operation, from: Math.min(operation.from, allowances.staleSince(run.instance, run.to)) }

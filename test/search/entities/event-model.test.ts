@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Allowances } from './allowances.js'
+import { GuaranteeExceptions } from './allowances.js'
 import { checkEvents } from './event-model.js'
 import { EntityHistory, type ReceivedEvent, type Instance } from './history.js'
 import type { Method, World } from './plan.js'
@@ -40,10 +40,10 @@ function judge(changes: Partial<typeof known>) {
   const heard = [{ at: 110, id: 1 }, ...later.map((id, i) => ({ at: 410 + i, id }))]
   history.listeners.push({ key: 0, by: owner.by, from: 0, to: Infinity, readyAt: 0, heard })
 
-  const allowances = new Allowances({ hasQueue: true, leaseMS: 5_000, waitForLease } as World, history)
+  const allowances = new GuaranteeExceptions({ hasQueue: true, leaseMS: 5_000, waitForLease } as World, history)
   const broken = new Set<string>()
   checkEvents(allowances, (rule, holds) => void (holds || broken.add(rule)))
-  return { broken: [...broken], used: [...allowances.used] }
+  return { broken: [...broken], used: [...allowances.usedExceptions] }
 }
 
 t.test('allows an event with no state change from a replaced owner that refuses connections', async (t) => {

@@ -1,9 +1,9 @@
-import type { Allowances } from './allowances.js'
+import type { GuaranteeExceptions } from './allowances.js'
 import { type EntityCall, type EntityHistory, valueAfter, type Listener } from './history.js'
 import type { Check } from './rules.js'
 
 /** Checks the events that each listener received. `call-model.ts` checks that an event's change was stored first. */
-export function checkEvents(allowances: Allowances, check: Check): void {
+export function checkEvents(allowances: GuaranteeExceptions, check: Check): void {
   const { history } = allowances
   history.listeners.forEach((listener, index) => {
     const name = `listener ${index} of k${listener.key}`
@@ -14,8 +14,8 @@ export function checkEvents(allowances: Allowances, check: Check): void {
   })
 }
 
-function checkOrder(allowances: Allowances, { key, heard }: Listener, name: string, check: Check): void {
-  const { history, safeFrom } = allowances
+function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, name: string, check: Check): void {
+  const { history, guaranteedFrom } = allowances
   const known = new Set<number>()
   let last: EntityCall | undefined
   /** The state that the next event's call must have found, or undefined if a gap was reported. */
@@ -31,7 +31,7 @@ function checkOrder(allowances: Allowances, { key, heard }: Listener, name: stri
     const hasFailed = call?.step.method === 'throw' || call?.error?.code === 'ERR_HANDLER'
     check('events', saw !== undefined && call?.step.key === key && !hasFailed && !known.has(id), at, describe)
     let isExcused = false
-    if (before !== undefined && call !== undefined && before.from >= safeFrom) {
+    if (before !== undefined && call !== undefined && before.from >= guaranteedFrom) {
       check('events', !isKnownToFollow(history, before, call), at, describe)
       if (expected !== undefined) {
         isExcused = saw !== expected && allowances.isEventOfReplacedOwner(call)
@@ -55,8 +55,8 @@ function isKnownToFollow({ calls }: EntityHistory, later: EntityCall, earlier: E
 }
 
 /** Checks that a listener either receives each confirmed change, or is notified of a gap before any later change. */
-function checkGaps(allowances: Allowances, listener: Listener, name: string, check: Check): void {
-  const { history, safeFrom } = allowances
+function checkGaps(allowances: GuaranteeExceptions, listener: Listener, name: string, check: Check): void {
+  const { history, guaranteedFrom } = allowances
   const { key, readyAt, heard } = listener
   const known = new Set(heard.map(({ id }) => id))
   for (const call of history.calls) {
@@ -64,7 +64,7 @@ function checkGaps(allowances: Allowances, listener: Listener, name: string, che
     if (
       step.key !== key ||
       response === undefined ||
-      from < Math.max(readyAt, safeFrom) ||
+      from < Math.max(readyAt, guaranteedFrom) ||
       valueAfter(call) === response.last
     )
       continue

@@ -95,20 +95,24 @@ class EntityStepGenerator {
   }
 
   generate(length: number): Step[] {
-    for (let n = this.#oneOf(0, 1, 4); n > 0; n--) this.#listen()
+    for (let n = this.#oneOf(0, 1, 4); n > 0; n--) this.#addListener()
     for (let left = length; left > 0; left--) {
       const chance = this.#random.unit()
-      if (chance < 0.4) for (let n = this.#oneOf(1, 1, 3, 12); n > 0; n--) this.#add(this.#machine(), this.#call())
-      else if (chance < 0.5) this.#addLoad(this.#machine(), this.#oneOf(300, 3_000))
-      else if (chance < 0.6) this.#listen()
-      else if (chance < 0.9) this.#addFault(this.#machine())
-      else this.#add(this.#machine(), { op: 'start' })
-      this.#wait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
+      if (chance < 0.4)
+        for (let n = this.#oneOf(1, 1, 3, 12); n > 0; n--) this.#addStep(this.#randomMachine(), this.#createCall())
+      else if (chance < 0.5) this.#addLoad(this.#randomMachine(), this.#oneOf(300, 3_000))
+      else if (chance < 0.6) this.#addListener()
+      else if (chance < 0.9) this.#addFault(this.#randomMachine())
+      else this.#addStep(this.#randomMachine(), { op: 'start' })
+      this.#addWait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
     }
     // No call follows this handoff, so only `keepOpen` can reopen an entity.
     if (this.#features.includes('keep')) {
-      this.#wait(20_000)
-      this.#add(this.#machine(), this.#faults.includes('crash') ? this.#exitStep('crash') : gracefulStop)
+      this.#addWait(20_000)
+      this.#addStep(
+        this.#randomMachine(),
+        this.#faults.includes('crash') ? this.#createExitStep('crash') : gracefulStop,
+      )
     }
     return this.#steps
   }
@@ -120,28 +124,29 @@ class EntityStepGenerator {
   generateOwnershipConflicts(count: number): Step[] {
     const { leaseMS, waitForLease } = this.#world
     for (let left = count; left > 0; left--) {
-      const machine = this.#machine()
-      this.#listen()
-      for (let n = this.#oneOf(1, 4); n > 0; n--) this.#add(this.#machine(), this.#call())
-      this.#wait(this.#oneOf(0, 300) + this.#random.below(1_000))
+      const machine = this.#randomMachine()
+      this.#addListener()
+      for (let n = this.#oneOf(1, 4); n > 0; n--) this.#addStep(this.#randomMachine(), this.#createCall())
+      this.#addWait(this.#oneOf(0, 300) + this.#random.below(1_000))
       const queueFault = this.#oneOf('slow', 'late', undefined)
-      if (queueFault !== undefined) this.#add(machine, { op: queueFault, ms: 2_000, byMs: this.#oneOf(30, 150, 600) })
+      if (queueFault !== undefined)
+        this.#addStep(machine, { op: queueFault, ms: 2_000, byMs: this.#oneOf(30, 150, 600) })
       const op = this.#oneOf<'refuse' | 'stall' | 'cut'>('refuse', 'refuse', 'stall', 'cut')
       const ms = op !== 'refuse' || waitForLease ? leaseMS + 4_000 : this.#oneOf(300, 1_500)
       const fault = op === 'refuse' ? { op, ms, isMutual: true } : { op, ms }
       // Sometimes start the fault before the load. The same fault is then ignored when it is added again below.
-      if (op === 'refuse' && randomChance(this.#random, 0.5)) this.#add(machine, fault)
-      for (const caller of this.#machines()) this.#addLoad(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
-      this.#wait(this.#random.below(100))
+      if (op === 'refuse' && randomChance(this.#random, 0.5)) this.#addStep(machine, fault)
+      for (const caller of this.#allMachines()) this.#addLoad(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
+      this.#addWait(this.#random.below(100))
       if (op === 'stall') this.#startReads(machine)
-      this.#add(machine, fault)
+      this.#addStep(machine, fault)
       if (op === 'cut') {
-        this.#wait(this.#oneOf(0, 3_000))
-        this.#add(machine, { op: 'away', ms })
+        this.#addWait(this.#oneOf(0, 3_000))
+        this.#addStep(machine, { op: 'away', ms })
       }
-      this.#wait(ms + this.#oneOf(500, 3_000))
+      this.#addWait(ms + this.#oneOf(500, 3_000))
       // Restart the hosts, because they stop treating a refused connection as a death once that has proved wrong.
-      if (op === 'refuse') this.#replace(this.#machines())
+      if (op === 'refuse') this.#addGracefulRestarts(this.#allMachines())
     }
     return this.#steps
   }
@@ -149,12 +154,12 @@ class EntityStepGenerator {
   /** Starts reads that are still running at the next step, with a timeout long enough to outlast a stall. */
   #startReads(machine: number): void {
     for (let key = 0; key < this.#world.keys; key++) {
-      this.#add(machine, { op: 'call', key, method: 'read', takesMs: 100, heeds: false, timeout: 20_000 })
+      this.#addStep(machine, { op: 'call', key, method: 'read', takesMs: 100, heeds: false, timeout: 20_000 })
     }
-    this.#wait(50)
+    this.#addWait(50)
   }
 
-  #call(): CallStep {
+  #createCall(): CallStep {
     const isSlow = this.#features.includes('slow')
     const aborts = this.#features.includes('abort')
     return {
@@ -172,12 +177,12 @@ class EntityStepGenerator {
     // A write closes an instance that has been replaced, so only a read-only load keeps a stale instance open.
     const methods = this.#oneOf(this.#methods, this.#methods, ['read' as const])
     const everyMs = Math.max(2, ms / calls)
-    this.#add(machine, { op: 'load', ms, everyMs, methods, takesMs: this.#oneOf(0, 0, 5, 30) })
+    this.#addStep(machine, { op: 'load', ms, everyMs, methods, takesMs: this.#oneOf(0, 0, 5, 30) })
   }
 
-  #listen(): void {
+  #addListener(): void {
     const key = this.#random.below(this.#world.keys)
-    this.#add(this.#machine(), {
+    this.#addStep(this.#randomMachine(), {
       op: 'listen',
       key,
       ...(randomChance(this.#random, 0.3) && { ms: this.#oneOf(5, 4_000) }),
@@ -189,67 +194,69 @@ class EntityStepGenerator {
     const { leaseMS } = this.#world
     const ms = this.#oneOf(30, 1_000, Math.round(leaseMS * (0.6 + this.#random.unit())), 2 * leaseMS, 15_000)
     // Most race conditions require calls to be in flight when the fault starts or ends.
-    for (const caller of [machine, this.#machine()]) {
+    for (const caller of [machine, this.#randomMachine()]) {
       if (randomChance(this.#random, 0.6)) this.#addLoad(caller, this.#oneOf(300, ms + 1_000))
     }
-    this.#wait(this.#oneOf(0, 20, 100))
-    if (op === 'deploy') this.#deploy()
+    this.#addWait(this.#oneOf(0, 20, 100))
+    if (op === 'deploy') this.#addRollingDeploy()
     else if (op === 'outage') this.#addOutage()
-    else if (op === 'crash' || op === 'stop') this.#restart(machine, op, ms)
-    else if (op === 'refuse') this.#add(machine, { op, ms, isMutual: randomChance(this.#random, 0.7) })
-    else if (op === 'jump') this.#add(machine, { op, ms, byMs: this.#oneOf(-86_400_000, -4_000, 4_000, 86_400_000) })
-    else if (op === 'stall' || op === 'cut') this.#add(machine, { op, ms })
+    else if (op === 'crash' || op === 'stop') this.#addRestart(machine, op, ms)
+    else if (op === 'refuse') this.#addStep(machine, { op, ms, isMutual: randomChance(this.#random, 0.7) })
+    else if (op === 'jump')
+      this.#addStep(machine, { op, ms, byMs: this.#oneOf(-86_400_000, -4_000, 4_000, 86_400_000) })
+    else if (op === 'stall' || op === 'cut') this.#addStep(machine, { op, ms })
     else this.#addQueueFault(machine, op, ms)
   }
 
   #addQueueFault(machine: number, op: 'away' | 'fail' | 'slow' | 'late', ms: number): void {
     const [failures, byMs] = [this.#oneOf(0.05, 0.3, 0.8), this.#oneOf(100, 1_000, 6_000)]
-    for (const each of this.#oneOf([machine], [machine], this.#machines())) {
-      this.#add(each, op === 'away' ? { op, ms } : op === 'fail' ? { op, ms, failures } : { op, ms, byMs })
+    for (const each of this.#oneOf([machine], [machine], this.#allMachines())) {
+      this.#addStep(each, op === 'away' ? { op, ms } : op === 'fail' ? { op, ms, failures } : { op, ms, byMs })
     }
   }
 
-  #restart(machine: number, how: 'crash' | 'stop', ms: number): void {
-    this.#add(machine, this.#exitStep(how))
-    this.#wait(this.#oneOf(0, 100, ms))
-    if (randomChance(this.#random, 0.8)) this.#add(machine, { op: 'start' })
+  #addRestart(machine: number, how: 'crash' | 'stop', ms: number): void {
+    this.#addStep(machine, this.#createExitStep(how))
+    this.#addWait(this.#oneOf(0, 100, ms))
+    if (randomChance(this.#random, 0.8)) this.#addStep(machine, { op: 'start' })
   }
 
-  #replace(machines: readonly number[]): void {
+  #addGracefulRestarts(machines: readonly number[]): void {
     for (const machine of machines)
-      for (const step of [gracefulStop, { op: 'start' } as const]) this.#add(machine, step)
-    this.#wait(300)
+      for (const step of [gracefulStop, { op: 'start' } as const]) this.#addStep(machine, step)
+    this.#addWait(300)
   }
 
   /** Performs a rolling deploy of some processes, replacing each one after the previous one has joined. */
-  #deploy(): void {
-    for (const machine of shuffle(this.#random, this.#machines()).slice(0, this.#oneOf(1, 2, 5))) {
-      this.#addLoad(this.#machine(), 500)
-      this.#add(machine, gracefulStop)
-      this.#wait(this.#oneOf(0, 5, 300))
-      this.#add(machine, { op: 'start' })
-      this.#addLoad(this.#oneOf(machine, this.#machine()), 500)
-      this.#wait(this.#oneOf(60, 300, 2_000))
+  #addRollingDeploy(): void {
+    for (const machine of shuffle(this.#random, this.#allMachines()).slice(0, this.#oneOf(1, 2, 5))) {
+      this.#addLoad(this.#randomMachine(), 500)
+      this.#addStep(machine, gracefulStop)
+      this.#addWait(this.#oneOf(0, 5, 300))
+      this.#addStep(machine, { op: 'start' })
+      this.#addLoad(this.#oneOf(machine, this.#randomMachine()), 500)
+      this.#addWait(this.#oneOf(60, 300, 2_000))
     }
   }
 
   /** Terminates all processes, and then restarts them. */
   #addOutage(): void {
-    for (const machine of this.#machines()) this.#add(machine, this.#exitStep(this.#oneOf('crash', 'stop')))
-    this.#wait(this.#oneOf(0, 500, 15_000))
-    for (const machine of this.#machines()) this.#add(machine, { op: 'start' })
+    for (const machine of this.#allMachines())
+      this.#addStep(machine, this.#createExitStep(this.#oneOf('crash', 'stop')))
+    this.#addWait(this.#oneOf(0, 500, 15_000))
+    for (const machine of this.#allMachines()) this.#addStep(machine, { op: 'start' })
   }
 
-  #exitStep(op: 'crash' | 'stop'): Fault {
+  #createExitStep(op: 'crash' | 'stop'): Fault {
     if (op === 'crash') return { op, isSilent: randomChance(this.#random, 0.4) }
     return { op, grace: this.#oneOf(0, 200, 10_000), waits: randomChance(this.#random, 0.3) }
   }
 
-  #machines(): number[] {
+  #allMachines(): number[] {
     return [...Array(this.#world.machines).keys()]
   }
 
-  #machine(): number {
+  #randomMachine(): number {
     return this.#random.below(this.#world.machines)
   }
 
@@ -257,11 +264,11 @@ class EntityStepGenerator {
     return items[this.#random.below(items.length)] as T
   }
 
-  #wait(ms: number): void {
+  #addWait(ms: number): void {
     if (ms !== 0) this.#steps.push({ op: 'wait', ms })
   }
 
-  #add(machine: number, step: Command | Fault): void {
+  #addStep(machine: number, step: Command | Fault): void {
     this.#steps.push({
       ...(step.op === 'stop' ? varyStop(step, this.#steps.length, step !== gracefulStop) : step),
       machine,

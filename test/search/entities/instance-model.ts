@@ -1,4 +1,4 @@
-import { leaseFaults, type Allowances } from './allowances.js'
+import { leaseFaults, type GuaranteeExceptions } from './allowances.js'
 import type { Instance, MethodRun } from './history.js'
 import type { Check } from './rules.js'
 
@@ -6,12 +6,12 @@ import type { Check } from './rules.js'
 const maxRebalanceMs = 60_000
 
 /** Checks where and when each key's instances were open, and which methods and hooks ran in them. */
-export function checkInstances(allowances: Allowances, check: Check): void {
-  const { world, history, safeFrom } = allowances
+export function checkInstances(allowances: GuaranteeExceptions, check: Check): void {
+  const { world, history, guaranteedFrom } = allowances
   for (let key = 0; key < world.keys; key++) {
     const instances = history.instances.filter((each) => each.key === key)
     instances.forEach((instance, at) => {
-      if (instance.to > safeFrom) checkOwnerChange(allowances, instances.slice(0, at), instance, check)
+      if (instance.to > guaranteedFrom) checkOwnerChange(allowances, instances.slice(0, at), instance, check)
     })
     const runs = history.runs.filter(({ instance }) => instance.key === key)
     checkRuns(allowances, runs, check)
@@ -23,9 +23,14 @@ export function checkInstances(allowances: Allowances, check: Check): void {
   }
 }
 
-function checkOwnerChange(allowances: Allowances, earlier: readonly Instance[], next: Instance, check: Check): void {
-  const { world, history, safeFrom } = allowances
-  const at = Math.max(next.from, safeFrom)
+function checkOwnerChange(
+  allowances: GuaranteeExceptions,
+  earlier: readonly Instance[],
+  next: Instance,
+  check: Check,
+): void {
+  const { world, history, guaranteedFrom } = allowances
+  const at = Math.max(next.from, guaranteedFrom)
   const text = (old: Instance) => (): string =>
     `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
   // An owner that was replaced may open its instance after its successor did.
@@ -35,7 +40,7 @@ function checkOwnerChange(allowances: Allowances, earlier: readonly Instance[], 
       check('single', old.by !== next.by && (allowances.mayNotKnowItWasReplaced(old, at) || isReplaced), at, text(old))
   }
   const old = earlier.at(-1)
-  if (old === undefined || old.from < safeFrom) return
+  if (old === undefined || old.from < guaranteedFrom) return
   check('single', true, at, text(old))
   const hasMoved = old.by !== next.by
   if (world.hasQueue)
@@ -55,7 +60,7 @@ function checkOwnerChange(allowances: Allowances, earlier: readonly Instance[], 
   check('stays', hasChanged || faults.length > 0 || isHealed, at, text(old))
 }
 
-function checkRuns(allowances: Allowances, runs: readonly MethodRun[], check: Check): void {
+function checkRuns(allowances: GuaranteeExceptions, runs: readonly MethodRun[], check: Check): void {
   const closed = new Set<Instance>()
   let running: MethodRun[] = []
   for (const run of runs) {
@@ -72,14 +77,14 @@ function checkRuns(allowances: Allowances, runs: readonly MethodRun[], check: Ch
   }
 }
 
-function mayOverlap(allowances: Allowances, earlier: MethodRun, later: MethodRun): boolean {
+function mayOverlap(allowances: GuaranteeExceptions, earlier: MethodRun, later: MethodRun): boolean {
   const at = later.from
   // The `close` hook still runs in an instance that was abandoned.
   if (allowances.mayBeAbandoned(earlier, at) || (later.what === 'close' && allowances.mayBeAbandoned(later, at))) {
     return earlier.instance !== later.instance || later.what === 'close'
   }
   if (earlier.instance === later.instance) return false
-  if (earlier.instance.by !== later.instance.by && at < allowances.safeFrom) return true
+  if (earlier.instance.by !== later.instance.by && at < allowances.guaranteedFrom) return true
   return (
     allowances.mayNotKnowItWasReplaced(earlier.instance, at) || allowances.mayNotKnowItWasReplaced(later.instance, at)
   )

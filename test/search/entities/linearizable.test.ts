@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { findDeadEnd, type Operation } from './linearizable.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 /** Checks linearizability by brute force: tries every order, with each operation taking effect as early as possible. */
 function hasOrder(rest: readonly Operation[], value = 0, now = 0): boolean {
@@ -21,7 +21,7 @@ t.test('the linearizability checker agrees with a brute-force search', async (t)
   const [value, time] = [fc.nat(2), fc.nat(8)]
   const drawn = fc.record({ from: time, ms: time, found: value, left: value, isUncertain: fc.boolean() })
   const verdicts = { true: 0, false: 0 }
-  holds(
+  assertProperty(
     fc.property(fc.array(drawn, { maxLength: 7 }), (all) => {
       const operations = all.map(({ from, ms, found, left, isUncertain }, id): Operation => {
         const end = isUncertain && found !== left ? { to: Infinity, until: from + ms } : { to: from + ms }

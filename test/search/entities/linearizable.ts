@@ -28,7 +28,7 @@ export interface DeadEnd {
  * A partial ordering: the resulting value, the earliest time that it can end, and the remaining operations sorted by
  * `to`.
  */
-interface Prefix {
+interface PartialOrdering {
   readonly value: number
   readonly now: number
   readonly rest: readonly Operation[]
@@ -40,7 +40,7 @@ interface Prefix {
  */
 export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefined {
   const visited = new Set<string>()
-  const open: Prefix[] = [{ value: 0, now: 0, rest: operations.toSorted((a, b) => a.to - b.to || 0) }]
+  const open: PartialOrdering[] = [{ value: 0, now: 0, rest: operations.toSorted((a, b) => a.to - b.to || 0) }]
   let furthest: DeadEnd | undefined
   for (let prefix = open.pop(); prefix !== undefined; prefix = open.pop()) {
     const { value, now, rest } = applyReads(prefix)
@@ -62,7 +62,7 @@ export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefin
 /**
  * Applies all reads of the current value. This never rules out an ordering, unless another operation must come first.
  */
-function applyReads(prefix: Prefix): Prefix {
+function applyReads(prefix: PartialOrdering): PartialOrdering {
   const { value, rest } = prefix
   const isRead = ({ found, left }: Operation): boolean => found === value && left === value
   const limit = rest.reduce(
@@ -75,7 +75,7 @@ function applyReads(prefix: Prefix): Prefix {
   )
 }
 
-function applyOperations({ value, now: before, rest }: Prefix, done: readonly Operation[]): Prefix {
+function applyOperations({ value, now: before, rest }: PartialOrdering, done: readonly Operation[]): PartialOrdering {
   const now = done.reduce((latest, { from }) => Math.max(latest, from), before)
   const isDone = new Set(done)
   return { value, now, rest: rest.filter((each) => !isDone.has(each) && latestPossibleTime(each) >= now) }

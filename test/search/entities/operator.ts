@@ -37,7 +37,7 @@ class EntityOperator {
   readonly #activeFaults: ActiveFaults
   readonly #programs: EntityProgram[]
   /** The maximum write delay for each machine that currently has a `late` fault. */
-  readonly #lateMs = new Map<number, number>()
+  readonly #maxWriteDelayMs = new Map<number, number>()
 
   constructor({ world, steps }: Plan, queue: MemoryQueue | undefined) {
     const sim = new Simulation({ peers: world.machines, seed: world.seed })
@@ -87,14 +87,14 @@ class EntityOperator {
     if (step.op === 'start') {
       if (program.isRunning) return
       await this.#activeFaults.wait(0)
-      program.ended(true)
+      program.recordExit(true)
       this.#programs[machine] = this.#createProgram(machine, this.#sim.restart(machine))
       return this.#activeFaults.wait(0)
     }
     if (!program.isRunning) return
     if (step.op === 'crash') {
       await this.#activeFaults.wait(0)
-      program.ended(true)
+      program.recordExit(true)
       return this.#sim.crash(machine, { silent: step.isSilent })
     }
     if (step.op === 'call' || step.op === 'load' || step.op === 'surge' || step.op === 'listen' || step.op === 'stop') {
@@ -142,8 +142,8 @@ class EntityOperator {
       case 'slow':
         return withFaults({ latencyMs: [0, fault.byMs] })
       case 'late':
-        this.#lateMs.set(machine, fault.byMs)
-        return () => this.#lateMs.delete(machine)
+        this.#maxWriteDelayMs.set(machine, fault.byMs)
+        return () => this.#maxWriteDelayMs.delete(machine)
       case 'jump':
         sim.skewClock(machine, fault.byMs)
         return () => sim.skewClock(machine, -fault.byMs)
@@ -177,7 +177,7 @@ class EntityOperator {
     ]
     const outside = getPeerPort(peer).clock.simulated?.outside
     const replace: EngineValues['replace'] = async (...args) => {
-      const lateMs = this.#lateMs.get(machine)
+      const lateMs = this.#maxWriteDelayMs.get(machine)
       if (lateMs === undefined || randomChance(this.#random, 0.5)) return own.replace(...args)
       outside?.after(lateMs * this.#random.unit(), () => void server.replace(...args))
       throw new TelepathineError('ERR_QUEUE', 'the queue did not answer')

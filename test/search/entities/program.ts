@@ -78,8 +78,8 @@ export class EntityProgram {
     this.queue = queue?.of(peer)
     this.#work = new Dispatcher(peer, { queue, maxPending })
     const register = defineRegister(world, {
-      hook: (entity, what) => this.#hook(entity, what),
-      act: (entity, id) => this.#track(this.#act(entity, id)),
+      hook: (entity, what) => this.#runHook(entity, what),
+      act: (entity, id) => this.#trackTask(this.#runMethod(entity, id)),
     })
     const options = { host: machine < world.hosts, ...(queue && { leaseMS, waitForLease }), maxWaiting }
     this.#registers = new Entities(this.#work, register, options)
@@ -96,8 +96,8 @@ export class EntityProgram {
 
   perform(command: Command): void {
     if (command.op === 'call') this.call(command)
-    else if (command.op === 'load') void this.#track(this.#load(command))
-    else if (command.op === 'surge') void this.#track(this.#overload(command))
+    else if (command.op === 'load') void this.#trackTask(this.#generateLoad(command))
+    else if (command.op === 'surge') void this.#trackTask(this.#generateOverload(command))
     else void this.#listen(command.key, command.ms)
   }
 
@@ -121,7 +121,7 @@ export class EntityProgram {
       timeout: step.timeout,
       signal: this.#abortAfter(step.abortMs),
     })
-    this.#track(entity.act(call.id)).then(
+    this.#trackTask(entity.act(call.id)).then(
       (response) => ended({ response }),
       (error: unknown) => {
         if (!(error instanceof CallError)) return this.#recordUnexpectedError(error)
@@ -131,7 +131,7 @@ export class EntityProgram {
     return call
   }
 
-  async #load({ ms, everyMs, methods, takesMs }: Extract<Command, { op: 'load' }>): Promise<void> {
+  async #generateLoad({ ms, everyMs, methods, takesMs }: Extract<Command, { op: 'load' }>): Promise<void> {
     const { world, random, now } = this.#context
     for (const until = now() + ms; now() < until && this.isRunning; await sleep(this.#clock, everyMs)) {
       const method = pick(random, methods) as Method
@@ -139,7 +139,7 @@ export class EntityProgram {
     }
   }
 
-  async #overload({ key, ms, slowMs, takesMs, heeds, timeout, everyMs }: OverloadStep): Promise<void> {
+  async #generateOverload({ key, ms, slowMs, takesMs, heeds, timeout, everyMs }: OverloadStep): Promise<void> {
     const { now } = this.#context
     const surge = { key, endsAt: now() + ms, slowMs }
     const step = { op: 'call', method: 'write', heeds, timeout, surge } as const
@@ -179,7 +179,7 @@ export class EntityProgram {
     listener.to = Math.min(listener.to, now())
   }
 
-  async #hook(entity: Register, what: 'open' | 'close'): Promise<void> {
+  async #runHook(entity: Register, what: 'open' | 'close'): Promise<void> {
     const { world, history, now } = this.#context
     if (what === 'open') {
       const key = Number(entity.key.slice(1))
@@ -196,7 +196,7 @@ export class EntityProgram {
     run.to = Math.min(run.to, now())
   }
 
-  async #act(entity: Register, id: number): Promise<ObservedState> {
+  async #runMethod(entity: Register, id: number): Promise<ObservedState> {
     const { world, history, now } = this.#context
     const { step, runs } = history.calls[id - 1] as EntityCall
     const { method, heeds } = step
@@ -238,20 +238,20 @@ export class EntityProgram {
     const { process } = this
     const { now } = this.#context
     process.leavesAt = now()
-    const called = (_: number, graceMs: number): void => {
+    const onStopCalled = (_: number, graceMs: number): void => {
       process.grace = Math.min(process.grace, now() - process.leavesAt + graceMs)
     }
     try {
-      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, called })
+      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, onStopCalled })
       await this.queue?.close()
       await this.#peer.stop()
     } catch (error) {
       if (!(error instanceof TelepathineError && error.code === 'ERR_QUEUE')) this.#recordUnexpectedError(error)
     }
-    this.ended(false)
+    this.recordExit(false)
   }
 
-  ended(wasKilled: boolean): void {
+  recordExit(wasKilled: boolean): void {
     if (!this.#isAlive) return
     const { history, now } = this.#context
     const { process } = this
@@ -263,7 +263,7 @@ export class EntityProgram {
     }
   }
 
-  #track<T>(task: Promise<T>): Promise<T> {
+  #trackTask<T>(task: Promise<T>): Promise<T> {
     const ended = (): void => void this.#pendingTasks--
     this.#pendingTasks++
     task.then(ended, ended)

@@ -1,6 +1,6 @@
 import { FindingCollector, type RuleFinding } from '../findings.js'
 import type { Tally } from '../tally.js'
-import { Allowances } from './allowances.js'
+import { GuaranteeExceptions } from './allowances.js'
 import { checkCalls } from './call-model.js'
 import { checkEvents } from './event-model.js'
 import type { EntityHistory } from './history.js'
@@ -24,7 +24,7 @@ export async function run(plan: Plan): Promise<EntityOutcome> {
 export function checkHistory(world: World, history: EntityHistory): EntityOutcome {
   const findings = new FindingCollector<Rule>(0)
   const { tally, check } = findings
-  const allowances = new Allowances(world, history)
+  const allowances = new GuaranteeExceptions(world, history)
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
   for (const each of history.violations) check('invariants', false, each.atMs, () => JSON.stringify(each))
   for (const checkPart of [checkCalls, checkInstances, checkEvents]) checkPart(allowances, check)
@@ -35,6 +35,6 @@ export function checkHistory(world: World, history: EntityHistory): EntityOutcom
   }
   for (const { op } of history.faults) count(op)
   for (const { to, wasKilled } of history.processes) if (to < Infinity) count(wasKilled ? 'crash' : 'stop')
-  for (const name of allowances.used) count(name)
+  for (const name of allowances.usedExceptions) count(name)
   return { findings: findings.all(), tally, history }
 }

@@ -34,7 +34,7 @@ export class CatchUpModel implements SubModel {
    * The latest write to each key in this round. Undefined if it isn't a permanent value, or the key has several
    * writers.
    */
-  readonly #writes = new Map<string, Write | undefined>()
+  readonly #latestWrites = new Map<string, Write | undefined>()
   /**
    * This round's events, by sender. `#received` has the IDs that each receiver got, and its missed counts by sender.
    */
@@ -77,7 +77,7 @@ export class CatchUpModel implements SubModel {
   /** Checks the views from one poll. The first poll starts the clock. */
   compare(): void {
     const truth = this.#truth
-    const gaps = this.#gaps()
+    const gaps = this.#findGaps()
     this.#views.clear()
     const { at, neededMs } = (this.#start ??= { at: truth.now, neededMs: this.#idealTransferMs(gaps) })
     const allowedMs = transferTimeFactor * neededMs + agreementMs * truth.slowness
@@ -96,16 +96,16 @@ export class CatchUpModel implements SubModel {
   }
 
   onSettled(): void {
-    this.#writes.clear()
+    this.#latestWrites.clear()
     this.#published.clear()
     this.#received.clear()
   }
 
   #recordWrite(fact: FactOf<'set' | 'deleted'>, writer: ProcessState): void {
     const place = `${fact.space} ${fact.space === 'keys' ? writer.number : ''} ${fact.key}`
-    const isOwn = !this.#writes.has(place) || this.#writes.get(place)?.writer === writer
+    const isOwn = !this.#latestWrites.has(place) || this.#latestWrites.get(place)?.writer === writer
     const isPlain = fact.is === 'set' && fact.space !== 'beliefs' && fact.defaultAt === undefined
-    this.#writes.set(place, isOwn && isPlain && fact.ttlMs === Infinity ? { writer, fact } : undefined)
+    this.#latestWrites.set(place, isOwn && isPlain && fact.ttlMs === Infinity ? { writer, fact } : undefined)
   }
 
   /**
@@ -119,8 +119,8 @@ export class CatchUpModel implements SubModel {
   }
 
   /** Returns one gap for every reader of every peer that wrote in this round. */
-  #gaps(): Gap[] {
-    const writes = [...this.#writes.values()].filter((write) => write !== undefined)
+  #findGaps(): Gap[] {
+    const writes = [...this.#latestWrites.values()].filter((write) => write !== undefined)
     return [...this.#views.keys()].flatMap((writer) => {
       const own = writes.filter((write) => write.writer === writer).map(({ fact }) => fact)
       if (own.length === 0 && !this.#published.has(writer)) return []

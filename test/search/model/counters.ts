@@ -28,19 +28,19 @@ export class CounterModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #shares = new Map<ProcessState, Share>()
-  readonly #ids: WriterIdLedger
+  readonly #writerIds: WriterIdLedger
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
-    this.#ids = new WriterIdLedger(check)
+    this.#writerIds = new WriterIdLedger(check)
   }
 
   onFact(fact: Fact, process: ProcessState): void {
-    if (isWriterIdEvent(fact)) this.#ids.record(fact, process.label)
+    if (isWriterIdEvent(fact)) this.#writerIds.record(fact, process.label)
     if (fact.is === 'id:used') this.#shares.get(process)?.ids.add(fact.id)
     // A real process can be killed before it reports that it released an ID.
-    if (fact.is === 'killed' && !this.#truth.hasExactTiming) this.#ids.forget(process.label)
+    if (fact.is === 'killed' && !this.#truth.hasExactTiming) this.#writerIds.forget(process.label)
     if (fact.is === 'added') {
       const share = getOrCreate(this.#shares, process, () => ({
         sum: 0,
@@ -53,10 +53,11 @@ export class CounterModel implements SubModel {
     }
     if (!process.features.includes('counters')) return
     if (fact.is === 'joined' && this.#shares.size > 0) {
-      if (this.#truth.holders.mustHaveData(process, fact)) this.#compare('joinedShared', process, fact.view)
+      if (this.#truth.holders.mustHaveData(process, fact)) this.#checkTotal('joinedShared', process, fact.view)
       else this.#check.excuse('joinedShared')
     }
-    if (fact.is === 'stopped' && this.#truth.startedBeforeRound(process)) this.#compare('afterStop', process, fact.view)
+    if (fact.is === 'stopped' && this.#truth.startedBeforeRound(process))
+      this.#checkTotal('afterStop', process, fact.view)
   }
 
   onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
@@ -69,7 +70,7 @@ export class CounterModel implements SubModel {
     const views = [...allViews].filter(([{ features }]) => features.includes('counters'))
     for (const [process, view] of views) {
       const [first = process, { counter } = view] = views[0] ?? []
-      this.#compare('sharedSurvives', process, view)
+      this.#checkTotal('sharedSurvives', process, view)
       this.#check(
         'sharedAgrees',
         view.counter === counter,
@@ -84,10 +85,10 @@ export class CounterModel implements SubModel {
    */
   #haveRunningHolders(ids: ReadonlySet<string>): boolean {
     const running = new Set<string | undefined>(this.#truth.running().map(({ label }) => label))
-    return ids.size > 0 && [...ids].every((id) => running.has(this.#ids.holderOf(id)))
+    return ids.size > 0 && [...ids].every((id) => running.has(this.#writerIds.holderOf(id)))
   }
 
-  #compare(rule: Rule, process: ProcessState, { counter }: PeerSnapshot): void {
+  #checkTotal(rule: Rule, process: ProcessState, { counter }: PeerSnapshot): void {
     const sum = exactly(0)
     for (const { held } of this.#shares.values()) {
       sum.low += held.low

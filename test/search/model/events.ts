@@ -28,8 +28,8 @@ export class EventModel implements SubModel {
   readonly #check: RuleChecker
   readonly #published = new Map<number, PublishedEvent>()
   /** This round's events, and earlier ones that haven't expired. */
-  #active: PublishedEvent[] = []
-  readonly #bytes = new Map<ProcessState, number>()
+  #activeEvents: PublishedEvent[] = []
+  readonly #eventBytesBySender = new Map<ProcessState, number>()
   readonly #received = new Map<ProcessState, Map<string, ReceivedEvents>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -44,8 +44,11 @@ export class EventModel implements SubModel {
     const { id, at, newcomers, bytes } = fact
     const said = { id, at, newcomers, bytes, sender: process, expiresAt: at + fact.durationMs }
     this.#published.set(id, said)
-    this.#active.push(said)
-    this.#bytes.set(process, (this.#bytes.get(process) ?? 0) + eventOverheadBytes + fact.bytes)
+    this.#activeEvents.push(said)
+    this.#eventBytesBySender.set(
+      process,
+      (this.#eventBytesBySender.get(process) ?? 0) + eventOverheadBytes + fact.bytes,
+    )
   }
 
   #checkReceived({ peer, id }: FactOf<'heard'>, receiver: ProcessState): void {
@@ -83,7 +86,7 @@ export class EventModel implements SubModel {
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     for (const receiver of views.keys()) {
       const unheard = new Map<string, number[]>()
-      for (const said of this.#active) {
+      for (const said of this.#activeEvents) {
         const {
           id,
           sender: { name },
@@ -101,7 +104,7 @@ export class EventModel implements SubModel {
         )
       }
     }
-    this.#active = this.#active.filter((said) => isLiveEverywhere(this.#truth, said))
+    this.#activeEvents = this.#activeEvents.filter((said) => isLiveEverywhere(this.#truth, said))
   }
 
   #mustArrive(said: PublishedEvent, receiver: ProcessState): boolean {
@@ -113,7 +116,7 @@ export class EventModel implements SubModel {
     const areMembers = truth.startedBeforeRound(sender) && truth.startedBeforeRound(receiver) && at >= truth.settledAt
     const lasts = said.expiresAt - at >= reliableLifetimeMs * truth.slowness
     // A gap can only be reported while the sender's log still exists.
-    const isWellBelowLimit = (this.#bytes.get(sender) ?? 0) < this.#lowestEventLimit() / 2
+    const isWellBelowLimit = (this.#eventBytesBySender.get(sender) ?? 0) < this.#lowestEventLimit() / 2
     const isInReach =
       truth.isFaultFree ||
       (truth.reach.wasUnaffected(sender, truth.settledAt) && truth.reach.wasUnaffected(receiver, truth.settledAt))

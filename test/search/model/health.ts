@@ -12,7 +12,7 @@ const deletionBytes = 500
 /** A signed entry also stores its proof: a head with an Ed25519 signature, and up to eight hashes. */
 const proofBytes = 250
 /** How far below the size limit a shared entry's key or value may have to stay, to leave room for its header. */
-const sharedHeadBytes = 310
+const sharedEntryHeaderBytes = 310
 
 interface ProcessUsage {
   /**
@@ -33,8 +33,8 @@ export class LimitsAndErrorsModel implements SubModel {
   /** The total size of everything that was ever written to maps. */
   #sharedBytes = 0
   /** Stopped peers whose machines have gone down. `#failed` has the peers that another peer reported as failed. */
-  readonly #silenced = new Set<string>()
-  readonly #failed = new Set<string>()
+  readonly #silencedPeers = new Set<string>()
+  readonly #failedPeers = new Set<string>()
   readonly #usage = new Map<ProcessState, ProcessUsage>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -87,9 +87,9 @@ export class LimitsAndErrorsModel implements SubModel {
         usage.isAwaitingDrain = fact.is === 'held'
         return
       case 'silenced':
-        return void this.#silenced.add(process.name)
+        return void this.#silencedPeers.add(process.name)
       case 'peer:stop':
-        return void (fact.reason === 'failed' && this.#failed.add(fact.peer))
+        return void (fact.reason === 'failed' && this.#failedPeers.add(fact.peer))
       case 'threw':
         return void usage.unreported++
       case 'error':
@@ -128,7 +128,7 @@ export class LimitsAndErrorsModel implements SubModel {
   #mayLackReceipts(process: ProcessState): boolean {
     const { isFaultFree, reach, processes } = this.#truth
     if (isFaultFree) return false
-    if ([...this.#silenced].some((name) => this.#failed.has(name))) return true
+    if ([...this.#silencedPeers].some((name) => this.#failedPeers.has(name))) return true
     const hasEndedUnseen = ({ end, isConfirmed }: ProcessState): boolean => end === 'vanish' || !isConfirmed
     return process.isPastRelease || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
   }
@@ -171,7 +171,7 @@ function isAtLimit(
   const isFull = rejection.isShared ? isSharedFull || (sharedBytes === undefined && isOwnFull) : isOwnFull
   switch (rejection.code) {
     case 'ERR_TOO_LARGE':
-      return isFull || bytes + sharedHeadBytes > limits.maxValueBytes || keyBytes + 16 > limits.maxKeyBytes
+      return isFull || bytes + sharedEntryHeaderBytes > limits.maxValueBytes || keyBytes + 16 > limits.maxKeyBytes
     case 'ERR_OVERLOAD':
       return isFull || usage.isAwaitingDrain
     case 'ERR_VALUE':

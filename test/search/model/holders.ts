@@ -26,7 +26,7 @@ interface HoldersContext {
 export class DataHolders {
   /** Whether there was a moment in this round when no process was guaranteed to have the shared data. */
   hadNoHolder = false
-  readonly #run: HoldersContext
+  readonly #context: HoldersContext
   /** Maps each insider to the time that it became one. */
   readonly #insiders = new Map<ProcessState, number>()
   /** Maps each outsider to the time that it exited, or Infinity if it hasn't. */
@@ -36,7 +36,7 @@ export class DataHolders {
   readonly #heirs = new Map<ProcessState, readonly ProcessState[]>()
 
   constructor(run: HoldersContext) {
-    this.#run = run
+    this.#context = run
   }
 
   isInsider(process: ProcessState): boolean {
@@ -50,7 +50,7 @@ export class DataHolders {
 
   /** Whether a process that joined with this result must have all the settled data. */
   mustHaveData(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): boolean {
-    const run = this.#run
+    const run = this.#context
     if (run.isFaultFree) return true
     if (process.isPastRelease || run.processes.some(({ isEarlyRelease }) => isEarlyRelease) || !isComplete) return false
     return (
@@ -63,7 +63,7 @@ export class DataHolders {
    * seed or must have connected to it.
    */
   findReachableInsider(process: ProcessState): ProcessState | undefined {
-    const { reach, processes, hasExactTiming, findsSilentSeeds } = this.#run
+    const { reach, processes, hasExactTiming, findsSilentSeeds } = this.#context
     const { startedAt } = process
     const isSeed = (other: ProcessState): boolean =>
       process.seeds.includes(other) && (!process.usesDNSSeed || reach.lookupsFailUntil < startedAt)
@@ -98,7 +98,7 @@ export class DataHolders {
       // On 1.2.0, a peer without seeds considers itself complete as soon as it starts.
       if (process.isPastRelease && process.seedAddresses.length === 0) this.#outsiders.set(process, Infinity)
     } else if (fact.is === 'joined') {
-      if (this.mustHaveData(process, fact)) this.#admit(process)
+      if (this.mustHaveData(process, fact)) this.#addInsider(process)
       else this.#outsiders.set(process, Infinity)
     } else if (fact.is === 'stopped') {
       const heirs = this.#findHeirs(process)
@@ -117,7 +117,7 @@ export class DataHolders {
    * seeds.
    */
   #findHeirs(leaver: ProcessState): ProcessState[] {
-    const run = this.#run
+    const run = this.#context
     if (!leaver.isConfirmed || run.processes.some(({ isEarlyRelease }) => isEarlyRelease)) return []
     const hasRun = leaver.endedAt > leaver.startedAt
     const triesSeeds =
@@ -131,14 +131,14 @@ export class DataHolders {
     return run.running().filter((other) => other.startedAt < leaver.endedAt && isHeir(other))
   }
 
-  #admit(process: ProcessState): void {
-    this.#insiders.set(process, this.#run.now)
+  #addInsider(process: ProcessState): void {
+    this.#insiders.set(process, this.#context.now)
     if (!process.isFirstRelease) this.#holders.add(process)
   }
 
   onSettled(): void {
     for (const each of [this.#insiders, this.#outsiders, this.#holders, this.#heirs]) each.clear()
-    for (const process of this.#run.running()) this.#admit(process)
+    for (const process of this.#context.running()) this.#addInsider(process)
     this.hadNoHolder = this.#holders.size === 0
   }
 }

@@ -33,7 +33,7 @@ export class JoinModel implements SubModel {
   /** The processes that have written anything. `#setters` has those that have set a value since they last started. */
   readonly #writers = new Set<ProcessState>()
   readonly #setters = new Set<ProcessState>()
-  readonly #warned = new Set<ProcessState>()
+  readonly #warnedAtStop = new Set<ProcessState>()
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<ProcessState, number>()
   /**
@@ -42,7 +42,7 @@ export class JoinModel implements SubModel {
    */
   readonly #writes: Write[] = []
   /** Each process's latest write to each key. */
-  readonly #latest = new Map<string, Write>()
+  readonly #latestWrites = new Map<string, Write>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
@@ -53,8 +53,8 @@ export class JoinModel implements SubModel {
     if (/^(set|deleted|added|said|saw)$/.test(fact.is)) this.#writers.add(process)
     if (this.#truth.world.thresholds.highWaterMarkBytes !== undefined) this.#recordWrite(fact)
     if (fact.is === 'set' || fact.is === 'added') this.#setters.add(process)
-    else if (fact.is === 'started') for (const set of [this.#setters, this.#warned]) set.delete(process)
-    else if (fact.is === 'unshared') this.#warned.add(process)
+    else if (fact.is === 'started') for (const set of [this.#setters, this.#warnedAtStop]) set.delete(process)
+    else if (fact.is === 'unshared') this.#warnedAtStop.add(process)
     else if (fact.is === 'turned away') this.#rejectedAt.set(process, fact.at)
     else if (fact.is === 'stopped' && !process.isPastRelease) this.#checkStop(process)
     else if (fact.is === 'joined') {
@@ -67,12 +67,12 @@ export class JoinModel implements SubModel {
     if (fact.is === 'said') this.#writes.push({ bytes: fact.bytes, until: fact.at + fact.durationMs })
     if (fact.is !== 'set' && fact.is !== 'deleted') return
     const id = `${fact.by} ${fact.space} ${fact.key}`
-    const replaced = this.#latest.get(id)
+    const replaced = this.#latestWrites.get(id)
     if (replaced !== undefined) replaced.until = Math.min(replaced.until, fact.at)
     if (fact.is === 'deleted') return
     const write = { bytes: fact.bytes, until: fact.at + fact.ttlMs }
     this.#writes.push(write)
-    this.#latest.set(id, write)
+    this.#latestWrites.set(id, write)
   }
 
   #checkTime(process: ProcessState): void {
@@ -98,7 +98,7 @@ export class JoinModel implements SubModel {
    * Whether a process's seeds lead to a peer that, until very recently, couldn't finish joining because it was
    * rejected.
    */
-  #awaitsRejected(process: ProcessState, others: readonly ProcessState[]): boolean {
+  #mayAwaitRejectedPeer(process: ProcessState, others: readonly ProcessState[]): boolean {
     const truth = this.#truth
     // After its rejection expires, a peer still has to query the members, found the cluster and respond.
     const recoveryMs = founderGraceMs + (truth.hasExactTiming ? 20 * truth.world.latencyMs[1] : seedTimeoutMs)
@@ -119,7 +119,7 @@ export class JoinModel implements SubModel {
     }
     if (!isComplete) {
       const hadFault = !truth.reach.isFaultless(startedAt) || others.some(({ exitCount }) => exitCount > 0)
-      const hadTrouble = hadFault || this.#awaitsRejected(process, others)
+      const hadTrouble = hadFault || this.#mayAwaitRejectedPeer(process, others)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
     }
     if (isFounder === true || process.discoveredAt.size === 0) this.#checkFounding(process, others)
@@ -168,7 +168,7 @@ export class JoinModel implements SubModel {
   #checkStop(process: ProcessState): void {
     const truth = this.#truth
     const { label, startedAt, endedAt } = process
-    const hasWarned = this.#warned.has(process)
+    const hasWarned = this.#warnedAtStop.has(process)
     if (hasWarned)
       this.#check('lastStop', this.#writers.has(process), () => `${label} warns of writes that it never made`)
     const ranSince = (at: number): boolean => truth.processes.some((other) => other !== process && other.goneAt >= at)

@@ -1,7 +1,7 @@
 import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
 import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetime.js'
 import type { RuleChecker, Rule } from './rules.js'
-import { getOrCreate, writerOf, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
+import { getOrCreate, findValueWriter, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 interface Write extends Expiring {
   readonly id: number
@@ -34,7 +34,7 @@ export class KeyModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #writes = new Map<number, Write>()
-  readonly #current = new Map<ProcessState, Map<string, Write>>()
+  readonly #currentWrites = new Map<ProcessState, Map<string, Write>>()
   readonly #reports = new Map<ProcessState, Map<string, HandlerReports>>()
   /** When each process last changed each of its keys. */
   readonly #changedAt = new Map<ProcessState, Map<string, number>>()
@@ -90,7 +90,8 @@ export class KeyModel implements SubModel {
     // forgotten.
     const forgetMs = Math.max(...truth.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const ageMs = at - write.deletedAt
-    const isTimely = ageMs < forgetMs + maxDetectionMs * truth.slowness || writerOf(truth, id)?.isRunning === true
+    const isTimely =
+      ageMs < forgetMs + maxDetectionMs * truth.slowness || findValueWriter(truth, id)?.isRunning === true
     this.#check('keyReturns', isTimely, () => `${seen}, deleted ${ageMs} ms ago`)
     this.#check('keyReturns', !hasExpiredEverywhere(truth, write), () => `${seen}, which expired at ${write.expiresAt}`)
     reports.lastId = id
@@ -100,7 +101,7 @@ export class KeyModel implements SubModel {
 
   #findWrite(owner: string, key: string, id: number, seen: () => string): Write | undefined {
     const write = this.#writes.get(id)
-    const isTrue = write?.key === key && writerOf(this.#truth, id)?.name === owner
+    const isTrue = write?.key === key && findValueWriter(this.#truth, id)?.name === owner
     this.#check('intact', isTrue, () => `${seen()}, which was not written there`)
     return isTrue ? write : undefined
   }
@@ -120,7 +121,7 @@ export class KeyModel implements SubModel {
         )
       }
     }
-    this.#compare('ownKeys', observer, view, observer)
+    this.#compareKeys('ownKeys', observer, view, observer)
     if (fact.is !== 'joined') return
     const mustHold = truth.holders.mustHaveData(observer, fact)
     for (const owner of truth.running()) {
@@ -130,7 +131,7 @@ export class KeyModel implements SubModel {
         continue
       }
       this.#check('joinedKeys', view.keys.has(owner.name), () => `${observer.label} does not know ${owner.label}`)
-      this.#compare('joinedKeys', observer, view, owner, truth.settledAt)
+      this.#compareKeys('joinedKeys', observer, view, owner, truth.settledAt)
       if (fact.isComplete) this.#checkHotKeys(observer, view, owner)
     }
   }
@@ -154,21 +155,21 @@ export class KeyModel implements SubModel {
       (owner) => owner.end === 'stop' && owner.endedAt >= truth.settledAt && truth.findByName(owner.name) === owner,
     )
     for (const [observer, view] of views) {
-      for (const owner of views.keys()) this.#compare('keysAgree', observer, view, owner)
+      for (const owner of views.keys()) this.#compareKeys('keysAgree', observer, view, owner)
       for (const owner of leavers) {
         const wasThere =
           observer.joinedAt < owner.startedAt || (truth.startedBeforeRound(observer) && truth.startedBeforeRound(owner))
         const isHeir = truth.holders.heirsOf(owner).includes(observer) && owner.consideredAliveAtStop(observer)
         const isDue = isHeir || (wasThere && owner.hasHandedOff)
-        if (isDue && view.keys.has(owner.name)) this.#compare('lastKeys', observer, view, owner)
+        if (isDue && view.keys.has(owner.name)) this.#compareKeys('lastKeys', observer, view, owner)
         else if (wasThere) this.#check.excuse('lastKeys')
       }
-      if (observer.listens && !observer.isFirstRelease) this.#compareCopies(observer, view)
+      if (observer.listens && !observer.isFirstRelease) this.#checkHandlerCopies(observer, view)
     }
   }
 
   /** Compares an observer's view with an owner's keys, skipping any that the owner has changed since `until`. */
-  #compare(rule: Rule, observer: ProcessState, view: PeerSnapshot, owner: ProcessState, until = Infinity): void {
+  #compareKeys(rule: Rule, observer: ProcessState, view: PeerSnapshot, owner: ProcessState, until = Infinity): void {
     const ids = view.keys.get(owner.name) ?? new Map<string, number>()
     const current = this.#keysOf(owner)
     const changedAt = this.#changedAt.get(owner)
@@ -193,7 +194,7 @@ export class KeyModel implements SubModel {
     for (const key of ids.keys()) if (!current.has(key)) compare(key)
   }
 
-  #compareCopies(observer: ProcessState, view: PeerSnapshot): void {
+  #checkHandlerCopies(observer: ProcessState, view: PeerSnapshot): void {
     for (const peer of new Set([...view.keys.keys(), ...(this.#reports.get(observer)?.keys() ?? [])])) {
       if (peer === observer.name) continue
       const { copy } = this.#reportsOf(observer, peer)
@@ -213,7 +214,7 @@ export class KeyModel implements SubModel {
   }
 
   #keysOf(process: ProcessState): Map<string, Write> {
-    return getOrCreate(this.#current, process, () => new Map())
+    return getOrCreate(this.#currentWrites, process, () => new Map())
   }
 
   #reportsOf(observer: ProcessState, peer: string): HandlerReports {

@@ -16,7 +16,7 @@ export class MissedEventModel implements SubModel {
   /** Indexed by receiver, and then by sender name. */
   readonly #accounts = new Map<ProcessState, Map<string, EventAccount>>()
   /** The processes that have emitted `start`. An event from before that can expire without ever being published. */
-  readonly #listening = new Set<ProcessState>()
+  readonly #startedProcesses = new Set<ProcessState>()
   /** The peer names that have had an incarnation end. */
   readonly #endedNames = new Set<string>()
   /**
@@ -33,7 +33,7 @@ export class MissedEventModel implements SubModel {
   onFact(fact: Fact, process: ProcessState): void {
     switch (fact.is) {
       case 'listening':
-        return void this.#listening.add(process)
+        return void this.#startedProcesses.add(process)
       case 'peer:new':
         if (this.#endedNames.has(fact.peer))
           getOrCreate(this.#discoveredDeparted, process, () => new Set()).add(fact.peer)
@@ -44,14 +44,14 @@ export class MissedEventModel implements SubModel {
         return void this.#accounts.set(process, new Map())
       case 'stopping':
       case 'killed':
-        this.#listening.delete(process)
+        this.#startedProcesses.delete(process)
         this.#endedNames.add(process.name)
         this.#discoveredDeparted.delete(process)
         this.#accounts.delete(process)
         for (const accounts of this.#accounts.values()) accounts.delete(process.name)
         return
       case 'said':
-        return this.#listening.has(process) ? this.#recordEvent(fact.id, process) : undefined
+        return this.#startedProcesses.has(process) ? this.#recordEvent(fact.id, process) : undefined
       case 'heard':
         return void this.#accounts.get(process)?.get(fact.peer)?.unheard.delete(fact.id)
       case 'missed': {
@@ -67,7 +67,7 @@ export class MissedEventModel implements SubModel {
     for (const [receiver, accounts] of this.#accounts) {
       for (const sender of views.keys()) {
         const account = accounts.get(sender.name)
-        if (account !== undefined) this.#compare(receiver, sender, account)
+        if (account !== undefined) this.#checkAccount(receiver, sender, account)
       }
       accounts.clear()
     }
@@ -77,12 +77,12 @@ export class MissedEventModel implements SubModel {
     for (const [receiver, accounts] of this.#accounts) {
       if (receiver === sender) continue
       const { unheard } = getOrCreate(accounts, sender.name, () => ({ unheard: new Map(), missed: 0 }))
-      unheard.set(id, this.#ruleFor(receiver, sender))
+      unheard.set(id, this.#pickRule(receiver, sender))
     }
   }
 
   /** Picks the rule for an event. The known issue has its own rule, so that excusing it hides nothing else. */
-  #ruleFor(receiver: ProcessState, sender: ProcessState): Rule {
+  #pickRule(receiver: ProcessState, sender: ProcessState): Rule {
     const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
     if (hasMet && this.#discoveredDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
@@ -91,7 +91,7 @@ export class MissedEventModel implements SubModel {
     return sender.isPastRelease && this.#truth.hasClockSkew ? 'olderSender' : 'eventCounted'
   }
 
-  #compare(receiver: ProcessState, sender: ProcessState, { unheard, missed }: EventAccount): void {
+  #checkAccount(receiver: ProcessState, sender: ProcessState, { unheard, missed }: EventAccount): void {
     if (this.#truth.isExcused('eventCounted', receiver)) return this.#check.excuse('eventCounted')
     for (const rule of new Set<Rule>(['eventCounted', ...unheard.values()])) {
       const ids = [...unheard].flatMap(([id, each]) => (each === rule || each === 'eventCounted' ? id : []))

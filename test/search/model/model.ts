@@ -26,16 +26,16 @@ export class SearchModel {
   readonly #truth: RunGroundTruth
   readonly #calls: CallModel
   readonly #catchUp: CatchUpModel
-  readonly #parts: readonly SubModel[]
-  readonly #unchecked: readonly Rule[]
+  readonly #subModels: readonly SubModel[]
+  readonly #skippedRules: readonly Rule[]
   #views = new Map<ProcessState, PeerSnapshot>()
 
   constructor(world: World, hasExactTiming: boolean, unchecked: readonly Rule[] = []) {
-    this.#unchecked = unchecked
+    this.#skippedRules = unchecked
     const truth = (this.#truth = new RunGroundTruth(world, hasExactTiming))
     this.#calls = new CallModel(truth, this.#check)
     this.#catchUp = new CatchUpModel(truth, this.#check)
-    this.#parts = [
+    this.#subModels = [
       ...[
         MembershipModel,
         JoinModel,
@@ -68,11 +68,11 @@ export class SearchModel {
     if (fact.is === 'disturbed') this.#calls.onNetworkFault()
     if (fact.is === 'compared') this.#catchUp.compare()
     if (process !== undefined) {
-      for (const part of this.#parts) part.onFact(fact, process)
+      for (const part of this.#subModels) part.onFact(fact, process)
       if (fact.is === 'viewed') this.#views.set(process, fact.view)
     }
     if (fact.is === 'settled') {
-      for (const part of this.#parts) part.onSettled(this.#views)
+      for (const part of this.#subModels) part.onSettled(this.#views)
       this.#views = new Map()
     }
     truth.onFact(fact)
@@ -81,7 +81,7 @@ export class SearchModel {
   readonly #check: RuleChecker = Object.assign(this.#checkRule.bind(this), { excuse: this.#excuse.bind(this) })
 
   #checkRule(rule: Rule, holds: boolean, message: () => string): void {
-    if (this.#unchecked.includes(rule)) return this.#excuse(rule)
+    if (this.#skippedRules.includes(rule)) return this.#excuse(rule)
     this.checks[rule] = (this.checks[rule] ?? 0) + 1
     if (holds || this.findings.some((finding) => finding.rule === rule)) return
     this.findings.push({ rule, at: this.#truth.now, message: message() })

@@ -1,6 +1,6 @@
 import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
 import type { RuleChecker } from './rules.js'
-import { getOrCreate, writerOf, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
+import { getOrCreate, findValueWriter, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** Checks that presence lists contain exactly the entries that running processes are tracking. */
 export class PresenceModel implements SubModel {
@@ -9,7 +9,7 @@ export class PresenceModel implements SubModel {
   /** The start time of each entry that hasn't been untracked, by ID. */
   readonly #tracked = new Map<number, number>()
   /** The list that each program would maintain from its `join` and `leave` handlers. */
-  readonly #copies = new Map<ProcessState, Set<number>>()
+  readonly #listsFromHandlers = new Map<ProcessState, Set<number>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
@@ -22,8 +22,12 @@ export class PresenceModel implements SubModel {
     if (fact.is === 'joined' && process.features.includes('presence')) this.#checkJoin(process, fact)
     if (fact.is !== 'entered' && fact.is !== 'left') return
     const { is, id, peer } = fact
-    const copy = getOrCreate(this.#copies, process, () => new Set())
-    this.#check('intact', writerOf(this.#truth, id)?.name === peer, () => `${process.label} lists ${id} for ${peer}`)
+    const copy = getOrCreate(this.#listsFromHandlers, process, () => new Set())
+    this.#check(
+      'intact',
+      findValueWriter(this.#truth, id)?.name === peer,
+      () => `${process.label} lists ${id} for ${peer}`,
+    )
     this.#check('presence', copy.has(id) === (is === 'left'), () => `entry ${id} has ${is} twice at ${process.label}`)
     if (is === 'left') copy.delete(id)
     else copy.add(id)
@@ -35,8 +39,13 @@ export class PresenceModel implements SubModel {
     const mustHold = truth.holders.mustHaveData(process, fact)
     const listed = new Set(view.presence.map(([id]) => id))
     for (const [id, at] of this.#tracked) {
-      const owner = writerOf(truth, id)
-      if (at >= truth.settledAt || !owner?.isRunning || !truth.startedBeforeRound(owner) || this.#mayLack(process, id))
+      const owner = findValueWriter(truth, id)
+      if (
+        at >= truth.settledAt ||
+        !owner?.isRunning ||
+        !truth.startedBeforeRound(owner) ||
+        this.#mayLackEntry(process, id)
+      )
         continue
       const isListed = truth.isFaultFree || (view.live.includes(owner.name) && !truth.mayBeForgotten(owner))
       if (!mustHold || !isListed) this.#check.excuse('joinedShared')
@@ -44,22 +53,22 @@ export class PresenceModel implements SubModel {
     }
   }
 
-  #mayLack(process: ProcessState, id: number): boolean {
-    return process.mayOmit(writerOf(this.#truth, id) as ProcessState, '', 0)
+  #mayLackEntry(process: ProcessState, id: number): boolean {
+    return process.mayOmit(findValueWriter(this.#truth, id) as ProcessState, '', 0)
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
-    const expected = new Set([...this.#tracked.keys()].filter((id) => writerOf(this.#truth, id)?.isRunning))
+    const expected = new Set([...this.#tracked.keys()].filter((id) => findValueWriter(this.#truth, id)?.isRunning))
     for (const [process, view] of views) {
       if (!process.features.includes('presence')) continue
       const listed = view.presence.map(([id]) => id)
-      const reported = [...(this.#copies.get(process) ?? [])]
+      const reported = [...(this.#listsFromHandlers.get(process) ?? [])]
       for (const [rule, ids] of [
         ['presence', listed],
         ['handlers', reported],
       ] as const) {
         const present = new Set(ids)
-        const isWhole = [...expected].every((id) => present.has(id) || this.#mayLack(process, id))
+        const isWhole = [...expected].every((id) => present.has(id) || this.#mayLackEntry(process, id))
         const isRight = isWhole && present.size === ids.length && ids.every((id) => expected.has(id))
         this.#check(
           rule,

@@ -11,17 +11,17 @@ interface Fault {
   until: number
   /** The machines that the fault can make appear dead, or undefined if it can affect all of them. */
   readonly names: readonly string[] | undefined
-  readonly deafness?: Deafness
+  readonly deafness?: InboundOutage
   /** Whether the fault disrupts messages between two machines. */
   blocks(a: string, b: string): boolean
 }
 
-interface Deafness {
+interface InboundOutage {
   readonly name: string
   readonly since: number
 }
 
-interface Named {
+interface NamedMachine {
   readonly name: string
 }
 
@@ -39,12 +39,12 @@ export class Reachability {
   }
 
   /** Whether two machines have been running and able to reach each other, without any fault, since the given time. */
-  wereConnected(a: Named, b: Named, since: number): boolean {
+  wereConnected(a: NamedMachine, b: NamedMachine, since: number): boolean {
     return !this.#faults.some((fault) => fault.until >= since && fault.blocks(a.name, b.name))
   }
 
   /** Whether no fault since the given time could have made any peer consider this machine dead. */
-  wasUnaffected({ name }: Named, since: number): boolean {
+  wasUnaffected({ name }: NamedMachine, since: number): boolean {
     return !this.#faults.some(({ until, names }) => until >= since && names?.includes(name) !== false)
   }
 
@@ -62,17 +62,17 @@ export class Reachability {
     return this.#bandwidths.size > 0
   }
 
-  bandwidthOf({ name }: Named): Bandwidth {
+  bandwidthOf({ name }: NamedMachine): Bandwidth {
     return this.#bandwidths.get(name) ?? {}
   }
 
   /** The machine that can't receive, if that fault is still active and is the only one in this round. */
-  get deafness(): Deafness | undefined {
+  get deafness(): InboundOutage | undefined {
     const [fault] = this.#faults
     return this.#faults.length === 1 && fault?.until === Infinity ? fault.deafness : undefined
   }
 
-  onStalled({ name }: Named, until: number): void {
+  onStalled({ name }: NamedMachine, until: number): void {
     const blocks = (a: string, b: string): boolean => a === name || b === name
     this.#faults.push({ until: until + refuteMs * this.#slowness, names: [name], blocks })
   }

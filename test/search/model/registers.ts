@@ -50,11 +50,11 @@ export class RegisterModel implements SubModel {
   readonly #check: RuleChecker
   readonly #space: 'maps' | 'beliefs'
   readonly #registers = new Map<string, Register>()
-  readonly #values = new Map<number, Write>()
+  readonly #writesById = new Map<number, Write>()
   /** The copy that each program would maintain from its `change` handler. */
-  readonly #copies = new Map<ProcessState, Map<string, number>>()
+  readonly #mapsFromHandlers = new Map<ProcessState, Map<string, number>>()
   readonly #lastViews = new Map<ProcessState, PeerSnapshot>()
-  #count = 0
+  #writeCount = 0
   /** How much all deletions and TTLs so far would count toward the tombstone budget. */
   #deletionBytes = 0
 
@@ -74,11 +74,11 @@ export class RegisterModel implements SubModel {
     if (fact.is === 'saw') return this.#checkHandlerReport(fact, process)
     const { key, at, over } = fact
     const [id, ttlMs] = fact.is === 'set' ? [fact.id, fact.ttlMs] : [undefined, Infinity]
-    const order = this.#count++
+    const order = this.#writeCount++
     const readers = new Set<ProcessState>()
     const defaultAt = fact.is === 'set' ? fact.defaultAt : undefined
     const write = { id, order, key, at, over, defaultAt, expiresAt: at + ttlMs, writer: process, readers }
-    if (id !== undefined) this.#values.set(id, write)
+    if (id !== undefined) this.#writesById.set(id, write)
     const register = getOrCreate(this.#registers, key, createRegister)
     register.writes.push(write)
     if (id !== undefined && ttlMs === Infinity) return
@@ -87,7 +87,7 @@ export class RegisterModel implements SubModel {
   }
 
   #checkDefault(process: ProcessState, { key, id, over, read }: FactOf<'defaulted'>): void {
-    const before = over === undefined ? undefined : this.#values.get(over)
+    const before = over === undefined ? undefined : this.#writesById.get(over)
     // With a real clock, the value can expire between the two reads.
     if (!this.#truth.hasExactTiming && before !== undefined && !isLiveEverywhere(this.#truth, before)) return
     const message = (): string =>
@@ -96,10 +96,10 @@ export class RegisterModel implements SubModel {
   }
 
   #checkHandlerReport({ key, id, peer }: FactOf<'saw'>, reader: ProcessState): void {
-    const copy = getOrCreate(this.#copies, reader, () => new Map())
+    const copy = getOrCreate(this.#mapsFromHandlers, reader, () => new Map())
     if (id === undefined) return void copy.delete(key)
     copy.set(key, id)
-    const write = this.#values.get(id)
+    const write = this.#writesById.get(id)
     // A peer that adopts a value with `believe` republishes it as its own.
     const isTrue = write?.key === key && (this.#space === 'beliefs' || write.writer.name === peer)
     this.#check('intact', isTrue, () => `a handler of ${reader.label} reports ${key} as ${id} by ${peer}`)
@@ -164,7 +164,7 @@ export class RegisterModel implements SubModel {
     for (const [key, id] of ids) {
       this.#check(
         'intact',
-        this.#values.get(id)?.key === key,
+        this.#writesById.get(id)?.key === key,
         () => `${this.#describeRead(process, key, id)}, never written`,
       )
     }
@@ -175,7 +175,7 @@ export class RegisterModel implements SubModel {
       () => `${process.label} has ${ids.size} keys, size is ${view.mapSize}`,
     )
     if (!process.listens) return
-    const copy = getOrCreate(this.#copies, process, () => new Map())
+    const copy = getOrCreate(this.#mapsFromHandlers, process, () => new Map())
     for (const key of new Set([...ids.keys(), ...copy.keys()])) {
       this.#check(
         'handlers',
@@ -205,7 +205,7 @@ export class RegisterModel implements SubModel {
         this.#check('lastWrite', won !== undefined, () => `${reads()} instead of ${last.id}`)
       }
     } else {
-      won = this.#values.get(id)
+      won = this.#writesById.get(id)
       if (won === undefined) return
       const mayReturn = register.isUncertain || (all.some(isAbsent) && this.#mayHaveLostTombstones())
       if (mayReturn) this.#check.excuse('sharedReturns')

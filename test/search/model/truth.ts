@@ -219,7 +219,7 @@ export class RunGroundTruth {
 }
 
 /** Returns the process that created the value with this ID. */
-export function writerOf(truth: RunGroundTruth, id: number): ProcessState | undefined {
+export function findValueWriter(truth: RunGroundTruth, id: number): ProcessState | undefined {
   return truth.processes[Math.floor(id / idsPerProcess) - 1]
 }
 

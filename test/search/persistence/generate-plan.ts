@@ -56,28 +56,28 @@ class PersistenceStepGenerator {
   generate(rounds: number): Step[] {
     for (let round = 0; round < rounds; round++) {
       // A peer that misses a round returns with an outdated disk.
-      for (const peer of this.#shuffled()) if (this.#happens(0.85)) this.#start(peer)
-      if (this.#happens(0.3)) this.#steps.push({ op: 'settle' })
+      for (const peer of this.#shuffledPeers()) if (this.#withProbability(0.85)) this.#addStart(peer)
+      if (this.#withProbability(0.3)) this.#steps.push({ op: 'settle' })
       for (let left = this.#oneOf(0, 5, 20, 50); left > 0; left--) this.#addAction(this.#oneOf(...this.#peers))
-      const isSimultaneous = this.#happens(0.5)
-      for (const peer of this.#shuffled()) {
-        if (this.#faults.includes('cycle') && this.#happens(0.5))
+      const isSimultaneous = this.#withProbability(0.5)
+      for (const peer of this.#shuffledPeers()) {
+        if (this.#faults.includes('cycle') && this.#withProbability(0.5))
           this.#steps.push({ op: 'stop', peer }, { op: 'await', peer })
-        else this.#end(peer)
+        else this.#addExit(peer)
         if (!isSimultaneous) this.#addDelay()
       }
       this.#steps.push({ op: 'downtime', ms: this.#oneOf(0, 1_000, 100_000, dayMs / 2, 3 * dayMs, 90 * dayMs) })
-      if (this.#faults.includes('skew')) this.#skew(this.#oneOf(...this.#peers))
+      if (this.#faults.includes('skew')) this.#addClockSkew(this.#oneOf(...this.#peers))
     }
-    for (const peer of this.#shuffled()) this.#start(peer)
+    for (const peer of this.#shuffledPeers()) this.#addStart(peer)
     return this.#steps
   }
 
   #addAction(peer: number): void {
-    if (this.#happens(0.15)) return this.#addFault(peer)
-    const count = this.#features.includes('burst') && this.#happens(0.1) ? 40 : 1
+    if (this.#withProbability(0.15)) return this.#addFault(peer)
+    const count = this.#features.includes('burst') && this.#withProbability(0.1) ? 40 : 1
     for (let i = 0; i < count; i++) this.#addWrite(peer)
-    if (this.#happens(0.3)) this.#steps.push({ op: 'flush', peer })
+    if (this.#withProbability(0.3)) this.#steps.push({ op: 'flush', peer })
     this.#addDelay()
   }
 
@@ -96,25 +96,25 @@ class PersistenceStepGenerator {
     const steps = this.#steps
     switch (pick(this.#random, this.#faults)) {
       case 'restart':
-        this.#end(peer)
-        return this.#start(peer)
+        this.#addExit(peer)
+        return this.#addStart(peer)
       case 'cycle':
         steps.push({ op: 'stop', peer })
-        if (this.#happens(0.7)) steps.push({ op: 'await', peer })
+        if (this.#withProbability(0.7)) steps.push({ op: 'await', peer })
         this.#addDelay()
         return void steps.push({ op: 'start', peer })
       case 'fullDisk':
         return void steps.push({ op: this.#oneOf('fillDisk', 'freeDisk', 'freeDisk'), peer })
       case 'skew':
-        return this.#skew(peer)
+        return this.#addClockSkew(peer)
       case 'stall':
         return void steps.push({ op: 'stall', peer, ms: this.#oneOf(5, 50, 3_000) })
       case 'partition':
-        return void steps.push({ op: 'partition', peers: this.#peers.filter(() => this.#happens(0.5)) })
+        return void steps.push({ op: 'partition', peers: this.#peers.filter(() => this.#withProbability(0.5)) })
       case 'idle':
         return void steps.push({ op: 'wait', ms: this.#oneOf(6_000, 20_000, 70_000) })
       case 'orphan':
-        if (this.#happens(0.3)) this.#orphanWrite(peer)
+        if (this.#withProbability(0.3)) this.#addWriteAndKill(peer)
         return
       case undefined:
     }
@@ -123,34 +123,34 @@ class PersistenceStepGenerator {
   /**
    * Saves a write during a partition and kills the writer, so that other peers can only get the write from its file.
    */
-  #orphanWrite(peer: number): void {
+  #addWriteAndKill(peer: number): void {
     this.#steps.push({ op: 'partition', peers: [peer] })
     this.#addWrite(peer)
     this.#steps.push({ op: 'flush', peer }, { op: 'await', peer }, { op: 'kill', peer }, { op: 'wait', ms: 310_000 })
   }
 
-  #skew(peer: number): void {
+  #addClockSkew(peer: number): void {
     this.#steps.push({ op: 'skew', peer, ms: this.#oneOf(-1, 1) * this.#oneOf(2_000, 3_600_000, 40 * dayMs) })
   }
 
-  #start(peer: number): void {
-    while (this.#features.includes('crashLoop') && this.#happens(0.5)) {
+  #addStart(peer: number): void {
+    while (this.#features.includes('crashLoop') && this.#withProbability(0.5)) {
       const ms = this.#random.below(this.#oneOf(150, 500)) / 10
       this.#steps.push({ op: 'spawn', peer }, { op: 'start', peer }, { op: 'wait', ms })
       this.#steps.push({ op: this.#oneOf('kill', 'powerOff'), peer })
     }
     this.#steps.push({ op: 'spawn', peer })
-    while (this.#features.includes('earlyWrites') && this.#happens(0.5)) this.#addWrite(peer)
+    while (this.#features.includes('earlyWrites') && this.#withProbability(0.5)) this.#addWrite(peer)
     this.#steps.push({ op: 'start', peer })
-    if (this.#happens(0.4)) this.#steps.push({ op: 'await', peer })
+    if (this.#withProbability(0.4)) this.#steps.push({ op: 'await', peer })
     this.#addDelay()
   }
 
-  #end(peer: number): void {
+  #addExit(peer: number): void {
     const op = this.#oneOf('stop', 'flush', undefined)
     if (op !== undefined) {
       this.#steps.push({ op, peer })
-      if (this.#happens(0.7)) this.#steps.push({ op: 'await', peer })
+      if (this.#withProbability(0.7)) this.#steps.push({ op: 'await', peer })
       else this.#addDelay()
     }
     this.#steps.push({ op: this.#oneOf('kill', 'powerOff', 'powerOff'), peer })
@@ -164,11 +164,11 @@ class PersistenceStepGenerator {
     if (ms > 0) this.#steps.push({ op: 'wait', ms })
   }
 
-  #shuffled(): number[] {
+  #shuffledPeers(): number[] {
     return shuffle(this.#random, [...this.#peers])
   }
 
-  #happens(chance: number): boolean {
+  #withProbability(chance: number): boolean {
     return randomChance(this.#random, chance)
   }
 

@@ -68,7 +68,7 @@ export class PersistenceModel {
   }
 
   /** Returns the write that a value came from. */
-  sourceOf(key: string, value: string | undefined): Write | undefined {
+  findWrite(key: string, value: string | undefined): Write | undefined {
     return value === undefined ? undefined : this.writesOf(key).find((write) => write.value === value)
   }
 
@@ -80,48 +80,56 @@ export class PersistenceModel {
       check('survives', count >= least, now, () => `${reader} reads ${name} as ${count}, expected at least ${least}`)
     }
     for (const [key, value] of values) {
-      const write = this.sourceOf(key, value)
+      const write = this.findWrite(key, value)
       check('intact', write !== undefined, now, () => `${reader} reads ${key} as ${value.slice(0, 40)}`)
       if (write === undefined || write.endsAt === Infinity) continue
-      const isInTime = now < write.endsAt + lateExpiryMs + this.#jumpedMs(write, -1)
-      check('expires', isInTime, now, () => `${reader} still reads ${key} as ${describe(write)}`)
+      const isInTime = now < write.endsAt + lateExpiryMs + this.#sumClockJumpsMs(write, -1)
+      check('expires', isInTime, now, () => `${reader} still reads ${key} as ${describeWrite(write)}`)
     }
     for (const [key, least] of floor.writes) {
-      const read = this.sourceOf(key, values.get(key))
+      const read = this.findWrite(key, values.get(key))
       const candidates = this.writesOf(key).filter(({ stamp }) => stamp >= least.stamp)
       const rule = least.endsAt <= now ? 'staysDeleted' : 'survives'
-      const holds = candidates.some((write) => (read === undefined ? this.#earliestEnd(write) <= now : write === read))
+      const holds = candidates.some((write) =>
+        read === undefined ? this.#earliestTombstoneTime(write) <= now : write === read,
+      )
       // Only another peer may restore an overwritten value. A peer's own files must never do so.
       const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
       const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayHaveLostTombstone(write, now))
       if (isExcused) tally.addAll('excused', { [rule]: 1 })
-      else check(rule, holds, now, () => `${reader} reads ${key} as ${describe(read)}, despite ${describe(least)}`)
+      else
+        check(
+          rule,
+          holds,
+          now,
+          () => `${reader} reads ${key} as ${describeWrite(read)}, despite ${describeWrite(least)}`,
+        )
     }
   }
 
   /** Whether a write's tombstone may have been dropped, after which any older copy of its key may reappear. */
   #mayHaveLostTombstone(write: Write, now: number): boolean {
-    const endedAt = this.#earliestEnd(write)
+    const endedAt = this.#earliestTombstoneTime(write)
     let ageMs = now - endedAt
     if (write.agesInDowntime) return ageMs >= write.tombstoneMs
     for (const { from, to } of this.downtimes) ageMs -= Math.max(0, to - Math.max(from, endedAt))
     return ageMs >= write.tombstoneMs
   }
 
-  #earliestEnd(write: Write): number {
-    return write.endsAt - roundingMs - (write.value === undefined ? 0 : this.#jumpedMs(write, 1))
+  #earliestTombstoneTime(write: Write): number {
+    return write.endsAt - roundingMs - (write.value === undefined ? 0 : this.#sumClockJumpsMs(write, 1))
   }
 
   /**
    * Returns how far clocks have jumped in one direction since a write. This matters because downtime is measured with
    * the wall clock.
    */
-  #jumpedMs(write: Write, direction: 1 | -1): number {
+  #sumClockJumpsMs(write: Write, direction: 1 | -1): number {
     return this.clockJumps.reduce((sum, { at, ms }) => sum + (at >= write.at ? Math.max(0, direction * ms) : 0), 0)
   }
 }
 
-function describe(write: Write | undefined): string {
+function describeWrite(write: Write | undefined): string {
   if (write === undefined) return 'missing'
   return `${write.value?.trimEnd() ?? 'the deletion'} (written at ${write.at.toFixed(1)} ms)`
 }

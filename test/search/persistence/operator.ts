@@ -31,18 +31,20 @@ export class PersistenceOperator {
   readonly lines: string[] = []
   readonly #findings: FindingCollector<Rule>
   readonly #model: PersistenceModel
-  readonly #ids: WriterIdLedger
+  readonly #writerIds: WriterIdLedger
   readonly #random: Random
   readonly #network: Network
   readonly #slots: readonly PeerSlot[]
-  #processes = 0
+  #processCount = 0
   /** Whether code has run since promises last had a chance to settle. */
-  #hasRun = false
+  #hasRunSinceFlush = false
 
   constructor(world: World, findings: FindingCollector<Rule>) {
     this.#findings = findings
     this.#model = new PersistenceModel(findings, world.peers.length === 1)
-    this.#ids = new WriterIdLedger((rule, holds, message) => findings.check(rule, holds, this.time.nowMs, message))
+    this.#writerIds = new WriterIdLedger((rule, holds, message) =>
+      findings.check(rule, holds, this.time.nowMs, message),
+    )
     this.#random = seededRandom(world.seed)
     this.#network = new Network(this.time, this.#random.fork('network'), { sent: () => {}, delivered: () => {} })
     const hosts: DiskHost[] = []
@@ -50,7 +52,7 @@ export class PersistenceOperator {
       const host = (hosts[peer.host] ??= new DiskHost(this.#random.fork('disk')))
       const machine = new Machine(this.time, index)
       machine.sharedDisk = host.disk
-      machine.beforeRun = () => (this.#hasRun = true)
+      machine.beforeRun = () => (this.#hasRunSinceFlush = true)
       this.#network.attach(machine)
       return { machine, host, persists: peer.persists, counterHandoff: peer.counterHandoff === true }
     })
@@ -73,11 +75,11 @@ export class PersistenceOperator {
       case 'settle':
         return this.#settle()
       default:
-        return this.#performAt(this.#slots[step.peer] as PeerSlot, step)
+        return this.#performPeerStep(this.#slots[step.peer] as PeerSlot, step)
     }
   }
 
-  async #performAt(slot: PeerSlot, step: Extract<Step, { peer: number }>): Promise<void> {
+  async #performPeerStep(slot: PeerSlot, step: Extract<Step, { peer: number }>): Promise<void> {
     const { machine, host } = slot
     const onHost = this.#slots.filter((other) => other.host === host)
     switch (step.op) {
@@ -105,14 +107,14 @@ export class PersistenceOperator {
   }
 
   #spawn({ machine, host, persists, counterHandoff }: PeerSlot): PersistenceProgram {
-    const label = `p${++this.#processes}`
+    const label = `p${++this.#processCount}`
     return new PersistenceProgram({
       label,
       machine,
       host,
       persists,
       counterHandoff,
-      ids: this.#ids,
+      ids: this.#writerIds,
       network: this.#network,
       seeds: this.#slots.map((slot) => slot.machine.name).filter((name) => name !== machine.name),
       random: this.#random.fork(label),
@@ -152,8 +154,8 @@ export class PersistenceOperator {
     const untilUs = this.time.nowUs + Math.round(ms * 1_000)
     await turn()
     while (!isDone() && this.time.step(untilUs)) {
-      if (!this.#hasRun) continue
-      this.#hasRun = false
+      if (!this.#hasRunSinceFlush) continue
+      this.#hasRunSinceFlush = false
       await turn()
     }
   }

@@ -18,9 +18,9 @@ import { dayMs, deletionMsByMap, type Command, type MapCommand, type MapName } f
 import type { Rule } from './rules.js'
 
 /** A running peer merges the file of a dead process within this time. */
-const adoptionMs = 300_000
+const maxFileAdoptionMs = 300_000
 /** A call made this soon after the disk was freed can still share the result of a save that was already failing. */
-const sharedFailureMs = 100
+const failedSaveOverlapMs = 100
 
 export interface PersistenceSetup {
   readonly label: string
@@ -51,10 +51,10 @@ export class PersistenceProgram {
   readonly #confirmed = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
-  #stops = 0
+  #stopCount = 0
   /** The value of `#stops` for the latest `stop()` call that confirmed its data. */
-  #savedStop = 0
-  #writes = 0
+  #lastSavedStop = 0
+  #writeCount = 0
 
   constructor(setup: PersistenceSetup) {
     const { machine, network, seeds, persists, counterHandoff, random, log, label } = setup
@@ -68,7 +68,7 @@ export class PersistenceProgram {
       persistShared: persists && './data',
       counterHandoff,
     })
-    this.#writerIds = new WriterIdWatcher(this.#peer, (event) => this.#reportId(event))
+    this.#writerIds = new WriterIdWatcher(this.#peer, (event) => this.#onWriterIdEvent(event))
     this.#peer.on('error', (error) => this.#checkError('the peer', error, errorCodeOf(error) === 'ENOSPC'))
     const open = (name: MapName) => this.#peer.map<string>(name, { deletionMS: deletionMsByMap[name] })
     this.#maps = { plain: open('plain'), brief: open('brief') }
@@ -81,7 +81,7 @@ export class PersistenceProgram {
 
   /** Whether the peer has finished stopping, and has saved everything. */
   get isCleanlyStopped(): boolean {
-    return this.#state === 'stopped' && this.#savedStop === this.#stops
+    return this.#state === 'stopped' && this.#lastSavedStop === this.#stopCount
   }
 
   execute(command: Command): void {
@@ -90,7 +90,7 @@ export class PersistenceProgram {
     if (this.#state === 'stopped') return
     try {
       if ('map' in command) this.#write(command)
-      else if (command.op === 'add') this.#add()
+      else if (command.op === 'add') this.#incrementCounters()
       else this.#stop()
     } catch (error) {
       // A restart waits for the previous `stop()` to finish, so writes can still be rejected.
@@ -107,19 +107,19 @@ export class PersistenceProgram {
   inspect(expected = new MinimumState()): void {
     const { host, model, label, persists } = this.#setup
     const now = this.#clock.now()
-    for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - adoptionMs) ? host.orphans : []) {
-      if (Math.max(diedAt, this.#readyAt) + adoptionMs <= now) this.#minimumState.merge(confirmed)
+    for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - maxFileAdoptionMs) ? host.orphans : []) {
+      if (Math.max(diedAt, this.#readyAt) + maxFileAdoptionMs <= now) this.#minimumState.merge(confirmed)
     }
-    model.checkView(label, this.#view(), this.#minimumState.merge(expected), now)
+    model.checkView(label, this.#readView(), this.#minimumState.merge(expected), now)
   }
 
   /** Returns all the data that the peer currently has, including what it received from other peers. */
   currentState(): MinimumState {
     const { model } = this.#setup
     const floor = new MinimumState().merge(this.#minimumState)
-    for (const [name, count] of this.#view().counts) floor.counts.set(name, count)
+    for (const [name, count] of this.#readView().counts) floor.counts.set(name, count)
     for (const map of Object.keys(this.#maps)) {
-      const table = this.#table(map)
+      const table = this.#getTable(map)
       if (table === undefined) continue
       for (const row of table.rows()) {
         const write = model.writesOf(`${map}/${table.keyAt(row)}`).find(({ stamp }) => stamp === table.timestampAt(row))
@@ -129,7 +129,7 @@ export class PersistenceProgram {
     return floor
   }
 
-  #view(): PersistenceView {
+  #readView(): PersistenceView {
     const values = new Map<string, string>()
     for (const map of Object.values(this.#maps)) for (const [key, value] of map) values.set(`${map.name}/${key}`, value)
     const names = [...this.#setup.model.added.keys()]
@@ -137,7 +137,7 @@ export class PersistenceProgram {
   }
 
   /** Returns a map's internal table, because the public API doesn't expose timestamps or tombstones. */
-  #table(map: string): Table | undefined {
+  #getTable(map: string): Table | undefined {
     return (getPeerPort(this.#peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables.known(
       'M',
       map,
@@ -147,15 +147,15 @@ export class PersistenceProgram {
   #write(command: MapCommand): void {
     const { model, label, persists } = this.#setup
     const [map, key, at] = [this.#maps[command.map], `${command.map}/${command.key}`, this.#clock.now()]
-    const replaced = model.sourceOf(key, map.get(command.key))
+    const replaced = model.findWrite(key, map.get(command.key))
     const isDeletion = command.op === 'delete'
-    const value = isDeletion ? undefined : `${label}#${++this.#writes}`.padEnd(command.bytes)
+    const value = isDeletion ? undefined : `${label}#${++this.#writeCount}`.padEnd(command.bytes)
     const ttlMs = isDeletion ? 0 : (command.ttlMs ?? Infinity)
     if (value === undefined) map.delete(command.key)
     else if (command.op === 'set') map.set(command.key, value, this.#clock.wall() + ttlMs)
     else map.setDefault(command.key, value)
     if (command.op === 'default' && replaced !== undefined) return
-    const table = this.#table(command.map) as Table
+    const table = this.#getTable(command.map) as Table
     const write = {
       key,
       value,
@@ -173,7 +173,7 @@ export class PersistenceProgram {
    * Increments the shared counter and a per-process one, because in the shared counter a lost increment could mask a
    * duplicate.
    */
-  #add(): void {
+  #incrementCounters(): void {
     const { model, label } = this.#setup
     for (const name of ['total', `count of ${label}`]) {
       this.#peer.counter(name).add()
@@ -183,7 +183,7 @@ export class PersistenceProgram {
     this.#writerIds.recordIncrement(1)
   }
 
-  #reportId(event: WriterIdEvent): void {
+  #onWriterIdEvent(event: WriterIdEvent): void {
     const { ids, findings, log, label } = this.#setup
     if (this.#state === 'dead') return
     log(`${label}: ${JSON.stringify(event)}`)
@@ -195,10 +195,10 @@ export class PersistenceProgram {
     if (this.#state !== 'new' && this.#state !== 'stopped') return
     const { host, persists } = this.#setup
     const saved = persists ? new MinimumState().merge(host.confirmed) : undefined
-    const stops = this.#stops
+    const stops = this.#stopCount
     this.#state = 'starting'
-    this.#track('ready()', this.#peer.start().ready(), () => {
-      if (this.#stops !== stops) return
+    this.#trackCall('ready()', this.#peer.start().ready(), () => {
+      if (this.#stopCount !== stops) return
       this.#state = 'ready'
       this.#readyAt = this.#clock.now()
       this.inspect(saved)
@@ -208,34 +208,34 @@ export class PersistenceProgram {
   #flush(): void {
     if (!this.#setup.persists || this.#state === 'new') return
     const floor = this.isReady ? this.currentState() : new MinimumState().merge(this.#minimumState)
-    this.#track('flushShared()', this.#peer.flushShared(), () => this.#confirm(floor))
+    this.#trackCall('flushShared()', this.#peer.flushShared(), () => this.#recordSaved(floor))
   }
 
   #stop(): void {
     const { host, persists, findings, label } = this.#setup
     const floor = persists && this.isReady ? this.currentState() : undefined
     const at = this.#clock.now()
-    const stops = ++this.#stops
+    const stops = ++this.#stopCount
     this.#state = 'stopped'
-    this.#track('stop()', this.#peer.stop(), () => {
+    this.#trackCall('stop()', this.#peer.stop(), () => {
       if (floor !== undefined && !host.wasFullSince(at)) {
-        this.#confirm(floor)
-        this.#savedStop = stops
+        this.#recordSaved(floor)
+        this.#lastSavedStop = stops
       }
-      if (this.#state !== 'stopped' || this.#stops !== stops) return
+      if (this.#state !== 'stopped' || this.#stopCount !== stops) return
       const timers = this.#clock.pending
       findings.check('finishes', timers === 0, this.#clock.now(), () => `${label} has ${timers} timers after stop()`)
     })
   }
 
-  #confirm(floor: MinimumState): void {
+  #recordSaved(floor: MinimumState): void {
     this.#confirmed.merge(floor)
     this.#setup.host.confirmed.merge(floor)
   }
 
-  #track(call: string, promise: Promise<unknown>, resolved: () => void): void {
+  #trackCall(call: string, promise: Promise<unknown>, resolved: () => void): void {
     const { host, log, label } = this.#setup
-    const [at, stops, wasStopped] = [this.#clock.now(), this.#stops, this.#state === 'stopped']
+    const [at, stops, wasStopped] = [this.#clock.now(), this.#stopCount, this.#state === 'stopped']
     const settled = (): boolean => {
       this.pending.splice(this.pending.indexOf(call), 1)
       // The simulator resolves the `stop()` of a process that it kills.
@@ -243,8 +243,8 @@ export class PersistenceProgram {
     }
     const isExpected = (code: unknown): boolean =>
       code === 'ENOSPC'
-        ? call === 'flushShared()' && (wasStopped || host.wasFullSince(at - sharedFailureMs))
-        : code === 'ERR_STOPPED' && call !== 'stop()' && (wasStopped || this.#stops > stops)
+        ? call === 'flushShared()' && (wasStopped || host.wasFullSince(at - failedSaveOverlapMs))
+        : code === 'ERR_STOPPED' && call !== 'stop()' && (wasStopped || this.#stopCount > stops)
     this.pending.push(call)
     promise.then(
       () => {

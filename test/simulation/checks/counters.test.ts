@@ -21,7 +21,7 @@ function harness(): Harness {
     },
     add: (amount) => {
       known[1]?.set('a', (known[1].get('a') ?? 0) + amount)
-      c.check.added(c.owner, 'a', amount)
+      c.check.recordAddition(c.owner, 'a', amount)
     },
     reads: (shares) => {
       known[0] = new Map(Object.entries(shares))

@@ -1,7 +1,7 @@
 import t from 'tap'
-import { DispatchCheck, type Gauges } from '../../../simulation/checks/dispatch.js'
+import { DispatchCheck, type DispatcherGauges } from '../../../simulation/checks/dispatch.js'
 
-const gauges: Gauges = {
+const gauges: DispatcherGauges = {
   pending: 0,
   waiting: 0,
   maxPending: 10,

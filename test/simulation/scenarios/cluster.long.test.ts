@@ -1,8 +1,8 @@
 import t from 'tap'
 import { Cluster } from '../../../simulation/scenarios/cluster.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('suspicions stay rare in a 1,000-peer cluster with 20% packet loss', async (t) => {
   const peers = 1_000

@@ -54,9 +54,9 @@ t.test('detects a planted bug in which map entries and counter shares are never 
 })
 
 t.test('detects a planted bug in which presence lists ignore deletions', async (t) => {
-  const { notices } = PresenceTracker.prototype
+  const { handleNotices } = PresenceTracker.prototype
   plant(t, PresenceTracker.prototype, 'notices', function (this: PresenceTracker, batch: readonly Notice[]) {
-    notices.call(
+    handleNotices.call(
       this,
       batch.filter(({ kind }) => kind !== 'delete'),
     )

@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { renderFilmSVG } from '../../../simulation/watch/picture.js'
-import { top } from '../../fixtures/script.js'
+import { projectRoot } from '../../fixtures/script.js'
 import { madeUpFilm, recorded } from '../fixtures/films.js'
 
-const read = (path: string): string => readFileSync(join(top, path), 'utf8')
+const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8')
 
 t.test('the animation in README.md is up to date (regenerate it with npm run picture)', async (t) => {
   const { scripts } = JSON.parse(read('package.json')) as { scripts: { picture: string } }

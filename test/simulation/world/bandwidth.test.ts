@@ -1,5 +1,5 @@
 import t from 'tap'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { hosts, type TestHost } from '../fixtures/wire.js'
 
 /** Three connected hosts without latency. A segment of 1,400 bytes takes 10 ms at {@link rate}. */
@@ -164,7 +164,7 @@ t.test('the receiver reports progress while a slow frame is arriving', async (t)
 
 t.test('an unknown option causes a warning', async (t) => {
   const { network } = connected()
-  t.strictSame(await warningsOf(() => network.throttle(0, { send: 1 } as object)), [
+  t.strictSame(await captureWarnings(() => network.throttle(0, { send: 1 } as object)), [
     'network.throttle() ignores the unknown option send: the nearest known is sendBytesPerSecond',
   ])
 })

@@ -8,7 +8,7 @@ import type * as library from '../../../lib/index.js'
 import type * as socketio from '../../../lib/socketio/index.js'
 import { releasedPackage, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { cluster, heard, know, type Member } from '../fixtures/cluster.js'
 
 t.test('in a cluster with a 1.1.0 server, clients recover only between current servers', async (t) => {
@@ -52,7 +52,7 @@ t.test('in a cluster with a 1.1.0 server, clients recover only between current s
     await until(() => calls.filter(([text]) => text === 'back').length === 3)
     return [client.recovered, calls.length]
   }
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     await emit('first')
     await until(() => calls.length === 3)
     t.strictSame(await move(b.url), [true, 6], 'with the packets of the old server')

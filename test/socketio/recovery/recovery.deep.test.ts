@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { io } from 'socket.io-client'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { flawsOf, type Tick } from './fixtures/ticks.js'
@@ -113,7 +113,7 @@ class Site {
   }
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('200 clients receive each packet once and in order during a rolling deploy of three servers', async (t) => {
   const site = await new Site(t).start()

@@ -5,7 +5,7 @@ import {
   type AttemptFailure,
   type AttemptHistory,
   backoffMs,
-  decideNextStep,
+  decideRetry,
   RetryBudget,
 } from '../../../lib/work/client/retry.js'
 
@@ -20,7 +20,7 @@ const refused = (why: RejectionReason): AttemptFailure => ({ kind: 'refused', wh
 
 t.test('retries a call twice on other workers when it is rejected as busy', async (t) => {
   const history = newHistory()
-  const steps = [1, 2, 3].map(() => decideNextStep(refused(RejectionReason.busy), history, new RetryBudget()))
+  const steps = [1, 2, 3].map(() => decideRetry(refused(RejectionReason.busy), history, new RetryBudget()))
   t.strictSame(steps, ['elsewhere', 'elsewhere', 'settle'])
 })
 
@@ -31,22 +31,22 @@ t.test('retries a call that never started a limited number of times, even if it 
     { kind: 'unsent' } as const,
   ]) {
     const history = newHistory()
-    t.equal(decideNextStep(failure, history, new RetryBudget()), 'elsewhere')
-    for (let i = 0; i < 15; i++) decideNextStep(failure, history, new RetryBudget())
-    t.equal(decideNextStep(failure, history, new RetryBudget()), 'settle')
+    t.equal(decideRetry(failure, history, new RetryBudget()), 'elsewhere')
+    for (let i = 0; i < 15; i++) decideRetry(failure, history, new RetryBudget())
+    t.equal(decideRetry(failure, history, new RetryBudget()), 'settle')
   }
 })
 
 t.test('makes up to three attempts at a lost call, but only if it is idempotent and has no output', async (t) => {
   const budget = new RetryBudget()
   const lost = { kind: 'lost' } as const
-  t.equal(decideNextStep(lost, newHistory(), budget), 'settle')
+  t.equal(decideRetry(lost, newHistory(), budget), 'settle')
   const history = newHistory(true)
   t.strictSame(
-    [1, 2, 3].map(() => decideNextStep(lost, history, budget)),
+    [1, 2, 3].map(() => decideRetry(lost, history, budget)),
     ['later', 'later', 'settle'],
   )
-  t.equal(decideNextStep(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
+  t.equal(decideRetry(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
 })
 
 t.test('does not retry a call that every worker would reject', async (t) => {
@@ -57,7 +57,7 @@ t.test('does not retry a call that every worker would reject', async (t) => {
     RejectionReason.malformed,
     RejectionReason.expired,
   ]) {
-    t.equal(decideNextStep(refused(why), newHistory(true), new RetryBudget()), 'settle')
+    t.equal(decideRetry(refused(why), newHistory(true), new RetryBudget()), 'settle')
   }
 })
 

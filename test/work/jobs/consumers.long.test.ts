@@ -1,17 +1,17 @@
 /** Tests workers from earlier releases that share a queue with the current version. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { besideReleases } from '../../fixtures/release.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { mixedClusterReleases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../../queue/fixtures/servers.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import { releasedWorker } from '../fixtures/released.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 t.jobs = 2
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   for (const engine of ['file', 'nats'] as const) {
     const skip = engine === 'nats' && (missing('nats-server') ?? false)
     t.test(`a ${version} worker runs dependencies and other jobs from a ${engine} queue`, { skip }, async (t) => {

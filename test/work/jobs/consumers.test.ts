@@ -3,7 +3,7 @@ import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Call } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { forEver, queuedCrew } from '../fixtures/simulated.js'
 
 const enqueueAll = <T>(count: number, enqueue: (n: number) => Promise<T>): Promise<T[]> =>
@@ -158,8 +158,8 @@ t.test('an unknown dependency is treated as done, with a warning', async (t) => 
   const work = crew.work(0)
   work.serve('orphan', () => 'begun', { durable: true })
   const known = await work.enqueue('orphan')
-  t.strictSame(await warningsOf(() => work.enqueue('orphan', '', { after: [known] })), [])
-  const warned = await warningsOf(async () => {
+  t.strictSame(await captureWarnings(() => work.enqueue('orphan', '', { after: [known] })), [])
+  const warned = await captureWarnings(async () => {
     const token = await work.enqueue('orphan', '', { after: [known, 'x'.repeat(24)] })
     t.equal(await crew.value(work.outcome(token)), 'begun')
   })
@@ -172,7 +172,7 @@ long('warns about each canceled dependency that expires just as its dependent jo
   const cancelled = await enqueueAll(2, () => work.enqueue('charge'))
   for (const token of cancelled) await crew.value(work.cancel(token))
   await sim.run(3_700_000)
-  const warned = await warningsOf(() =>
+  const warned = await captureWarnings(() =>
     Promise.all(cancelled.map((token) => work.enqueue('ship', '', { after: [token] }))),
   )
   t.match(

@@ -4,8 +4,8 @@ import t, { type Test } from 'tap'
 import type { Engine, EngineConsumer } from '../../../lib/queue/engine.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { childEnv, transpiled } from '../../fixtures/script.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { childEnv, loaderFlags } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { contract } from '../../queue/fixtures/contract.js'
 import { Faults, faulty } from '../../queue/fixtures/faulty.js'
@@ -14,7 +14,7 @@ import type { TestQueue } from '../../queue/fixtures/workshop.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import type { WorkerReport } from '../fixtures/worker-process.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 /** A child process that runs jobs from the queue and reports its activity. */
 class WorkerProcess {
@@ -24,7 +24,7 @@ class WorkerProcess {
   constructor(t: Test, url: string, seed: string) {
     const script = new URL(`../fixtures/worker-process${extname(import.meta.url)}`, import.meta.url)
     const stdio: StdioOptions = ['ignore', 'inherit', 'inherit', 'ipc']
-    this.child = fork(script, [url, seed], { execArgv: transpiled, env: childEnv(), stdio })
+    this.child = fork(script, [url, seed], { execArgv: loaderFlags, env: childEnv(), stdio })
     this.child.on('message', (report: WorkerReport) => this.reports.push(report))
     t.teardown(() => this.signal('SIGKILL'))
   }

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 import { forEver } from '../fixtures/simulated.js'
 
@@ -16,7 +16,7 @@ async function setUp() {
   const withdraw = work.serve('mail', String)
   /** Returns the warnings about a missing `durable: true` that `run` causes within 10 s. */
   const warnings = async (run: () => Promise<unknown>): Promise<string[]> => {
-    const all = await warningsOf(() => world.settle(run()).then(() => world.run(10_000)))
+    const all = await captureWarnings(() => world.settle(run()).then(() => world.run(10_000)))
     return all.filter((text) => text.includes('durable: true'))
   }
   return { add, peer, work, withdraw, warnings }

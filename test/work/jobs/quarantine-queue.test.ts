@@ -8,7 +8,7 @@ import { noFaults } from '../../../lib/queue/memory/faults.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { MemoryQueue } from '../../../lib/work/queues/memory-queue.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 
 /** Creates a peer with its own queue, which holds one job that has been interrupted by two worker crashes. */
 async function withQuarantinedJob(t: Test) {
@@ -32,7 +32,7 @@ t.test('a process runs quarantined jobs one at a time across all its queues', as
   const [, withdrawn, last] = peers
   const begun: number[] = []
   const ended = deferred()
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     for (const [at, { work, isIn }] of peers.entries()) {
       work.serve('a', () => (begun.push(at), ended.promise), { durable: true })
       await isIn('running')

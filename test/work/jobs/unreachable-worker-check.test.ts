@@ -1,7 +1,7 @@
 import sinon from 'sinon'
 import t from 'tap'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 import { forEver } from '../fixtures/simulated.js'
 
@@ -25,7 +25,7 @@ async function setUp() {
   await world.run(100)
   /** Returns the warnings about job progress that `run` causes within 3 s. */
   const warnings = async (run: () => Promise<unknown>): Promise<string[]> => {
-    const all = await warningsOf(() => world.settle(run()).then(() => world.run(3_000)))
+    const all = await captureWarnings(() => world.settle(run()).then(() => world.run(3_000)))
     return all.filter((text) => text.includes('progress'))
   }
   return { world, queue, add, worker, token, warnings }

@@ -1,10 +1,10 @@
 import t from 'tap'
 import { getDispatcherInternals } from '../../../lib/work/dispatcher.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
-import { identityName } from '../../../lib/work/queues/queue-identity.js'
+import { identityRecordName } from '../../../lib/work/queues/queue-identity.js'
 import { Simulation } from '../../../simulation/index.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import { forEver } from '../fixtures/simulated.js'
 
@@ -28,9 +28,9 @@ t.test('peers that serve the same name from different queues warn and report oth
   for (const work of [a, b]) serve(work, 'bill')
   serve(c, 'mail')
   a.serve('mail', () => undefined)
-  t.strictSame(await warningsOf(() => sim.run(15_000)), [], 'different names, and direct calls, are no mistake')
+  t.strictSame(await captureWarnings(() => sim.run(15_000)), [], 'different names, and direct calls, are no mistake')
   serve(c, 'bill')
-  const warnings = await warningsOf(() => sim.run(15_000))
+  const warnings = await captureWarnings(() => sim.run(15_000))
   t.equal(warnings.length, 3, 'each peer warns once')
   t.ok(
     warnings.some((text) => text.startsWith(`${third} serves "bill" from a different queue than ${first} (memory:)`)),
@@ -45,7 +45,7 @@ t.test('peers that serve the same name from different queues warn and report oth
 t.test('peers warn if they call lead() with the same name on different queues', async (t) => {
   const { sim, a, c } = await cluster()
   for (const work of [a, c]) work.lead('boss', forEver)
-  const warnings = await warningsOf(() => sim.run(10_000))
+  const warnings = await captureWarnings(() => sim.run(10_000))
   t.match(warnings, [/ leads "boss" from a different queue/, / leads "boss" from a different queue/])
 })
 
@@ -72,11 +72,11 @@ t.test('a copied database is treated as a different queue, but a moved or uniden
     const queue = await openQueue('memory:')
     works.push(new Dispatcher(peer, { queue }))
     Object.assign(getDispatcherInternals(works[at]).router.durable!.engine.values!, { place: async () => places[at] })
-    await queue.engine.records!.replace({ name: identityName, revision: 0, bytes: Uint8Array.of(1) }, [])
+    await queue.engine.records!.replace({ name: identityRecordName, revision: 0, bytes: Uint8Array.of(1) }, [])
     serve(works[at]!, 'bill')
   }
   const others = () => Promise.all(works.map((work) => otherQueues(work, 'bill')))
-  t.equal((await warningsOf(() => sim.run(15_000))).length, 2)
+  t.equal((await captureWarnings(() => sim.run(15_000))).length, 2)
   t.strictSame(await others(), [undefined, [sim.peers[2]!.name], [sim.peers[1]!.name]])
   places[1] = 'copy'
   await sim.run(6_000)

@@ -4,7 +4,7 @@ import { sleep } from '../../../lib/common/async/wait.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
-import { fileMs } from '../../fixtures/limits.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
 
 const [size, concurrency, taskMs, runMs] = [32, 2, 3_000, 60_000]
 
@@ -45,7 +45,7 @@ async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random
   return { wait: waits.reduce((sum, ms) => sum + ms) / calls / taskMs, messages }
 }
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('32 busy peers balance their calls while sending few advertisements', async (t) => {
   const byChance = await balance(size, 'random')

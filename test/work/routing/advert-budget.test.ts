@@ -1,19 +1,19 @@
 import t from 'tap'
-import { AdvertBudget } from '../../../lib/work/routing/advert-budget.js'
+import { AdvertisementBudget } from '../../../lib/work/routing/advert-budget.js'
 
 /**
  * Simulates workers whose load changes every second for four minutes. Returns how many advertisements each worker was
  * allowed to send in the last two minutes.
  */
 function advertsOf(workers: number, foreignPerSecond = 0): number[] {
-  const budget = new AdvertBudget(() => workers)
+  const budget = new AdvertisementBudget(() => workers)
   const all = Array.from({ length: workers }, () => ({ at: 0, count: 0 }))
   for (let second = 1; second <= 240; second++) {
-    for (let i = 0; i < foreignPerSecond; i++) budget.count(second * 1_000)
+    for (let i = 0; i < foreignPerSecond; i++) budget.recordAdvertisement(second * 1_000)
     for (const [i, worker] of all.entries()) {
       const now = (second + i / workers) * 1_000
       if (!budget.allows({ inflight: 2, previousInflight: 1, ageMs: now - worker.at, statusChange: 0 }, now)) continue
-      budget.count(now)
+      budget.recordAdvertisement(now)
       worker.at = now
       if (second > 120) worker.count++
     }
@@ -38,16 +38,16 @@ t.test('workers that ignore the budget do not starve the others', async (t) => {
 })
 
 t.test('large changes take priority, and calls probe only while advertisements are throttled', async (t) => {
-  const budget = new AdvertBudget(() => 100)
-  t.notOk(budget.wantsProbe(0))
-  for (let i = 0; i < 40; i++) budget.count(0)
+  const budget = new AdvertisementBudget(() => 100)
+  t.notOk(budget.shouldProbe(0))
+  for (let i = 0; i < 40; i++) budget.recordAdvertisement(0)
   const allows = (inflight: number, statusChange: number) =>
     budget.allows({ inflight, previousInflight: 0, ageMs: 1_000, statusChange }, 0)
   t.strictSame([allows(1, 0), allows(4, 0)], [false, true])
   t.strictSame([allows(0, 1), allows(0, 10)], [false, true], 'so does an unusual step of the status')
   let probes = 0
-  for (; budget.wantsProbe(0); probes++) budget.countProbe(0)
+  for (; budget.shouldProbe(0); probes++) budget.recordProbe(0)
   t.equal(probes, 4)
-  t.ok(budget.wantsProbe(1_000))
-  t.notOk(budget.wantsProbe(10_000))
+  t.ok(budget.shouldProbe(1_000))
+  t.notOk(budget.shouldProbe(10_000))
 })

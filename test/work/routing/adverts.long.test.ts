@@ -4,10 +4,10 @@ import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import * as present from '../../../lib/index.js'
 import * as presentWork from '../../../lib/work/index.js'
-import { besideReleases, releasedPackage } from '../../fixtures/release.js'
+import { mixedClusterReleases, releasedPackage } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   t.test(`a ${version} peer can read the load of a peer that hosts entities`, async (t) => {
     const lib = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
     const released = (await import(`${lib}/index.js`)) as typeof present

@@ -1,12 +1,13 @@
 import t from 'tap'
 import { EndpointHealth, mayEject, withoutEjected } from '../../../lib/work/routing/health.js'
 
-const fail = (health: EndpointHealth, times: number): boolean[] => Array.from({ length: times }, () => health.failed())
+const fail = (health: EndpointHealth, times: number): boolean[] =>
+  Array.from({ length: times }, () => health.recordFailure())
 
 t.test('five consecutive failures mark an endpoint for ejection', async (t) => {
   const health = new EndpointHealth()
   t.strictSame(fail(health, 4), [false, false, false, false])
-  health.succeeded()
+  health.recordSuccess()
   t.strictSame(fail(health, 5), [false, false, false, false, true])
 })
 
@@ -18,7 +19,7 @@ t.test('the ejection time doubles up to five minutes, and resets when a call suc
   t.equal(health.eject(10_000), 30_000)
   for (let i = 0; i < 10; i++) health.eject(0)
   t.equal(health.eject(0), 300_000)
-  health.succeeded()
+  health.recordSuccess()
   t.equal(health.eject(0), 10_000)
 })
 

@@ -12,7 +12,7 @@ function manualClock() {
   return { timers, clock: { after } as unknown as Clock }
 }
 
-const waiting = { what: 'waiting for 1 worker', signal: undefined }
+const waiting = { description: 'waiting for 1 worker', signal: undefined }
 
 t.test('a waiter resolves once its condition is met', async (t) => {
   const waiters = new RegistryWaiters(manualClock().clock)

@@ -3,13 +3,13 @@ import t from 'tap'
 import { createTimetable } from '../../../lib/common/time/timetable.js'
 import {
   type DueRules,
-  dueTimes,
+  getDueRuns,
   type MissedRunPolicy,
-  nextTime,
+  getNextRunTime,
   skipUntilNow,
   type ScheduleProgress,
 } from '../../../lib/work/schedules/due-times.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 const hourMs = 3_600_000
 const start = 500_000 * hourMs
@@ -25,12 +25,12 @@ const rulesOf = (missed: MissedRunPolicy, more: Partial<DueRules> = {}): DueRule
 
 t.test('the missed option selects the last missed occurrence, all of them or none', async (t) => {
   for (const missed of ['last', 'all', 'none'] as const) {
-    const due = (lastMs: number) => dueTimes(seconds, { lastMs, gaps: [] }, at(start + 500), rulesOf(missed))?.times
+    const due = (lastMs: number) => getDueRuns(seconds, { lastMs, gaps: [] }, at(start + 500), rulesOf(missed))?.times
     t.strictSame(due(start - 2_000), [start - 1_000, start], `${missed}: only late`)
     t.equal(due(start), undefined, `${missed}: nothing new`)
   }
   const due = (missed: MissedRunPolicy, more?: Partial<DueRules>, lastMs = start - 2 * hourMs) =>
-    dueTimes(hours, { lastMs, gaps: [] }, at(start + 600_000), rulesOf(missed, more))?.times
+    getDueRuns(hours, { lastMs, gaps: [] }, at(start + 600_000), rulesOf(missed, more))?.times
   t.strictSame(due('last'), [start])
   t.strictSame(due('all'), [start - hourMs, start])
   t.strictSame(due('all', { limit: 1 }), [start - hourMs], 'the rest comes later')
@@ -45,20 +45,20 @@ t.test('the missed option selects the last missed occurrence, all of them or non
 t.test('after a clock jump is corrected, a schedule runs the occurrences that the jump skipped', async (t) => {
   let progress: ScheduleProgress = { lastMs: start, gaps: [] }
   const step = (hour: number): number[] => {
-    const due = dueTimes(hours, progress, at(start + hour * hourMs), rulesOf('last'))
+    const due = getDueRuns(hours, progress, at(start + hour * hourMs), rulesOf('last'))
     progress = due?.progress ?? progress
     return due?.times.map((time) => (time - start) / hourMs) ?? []
   }
   t.strictSame([5.5, 0.5].map(step), [[5], []])
-  t.equal(nextTime(hours, progress, start + hourMs / 2), start + hourMs)
+  t.equal(getNextRunTime(hours, progress, start + hourMs / 2), start + hourMs)
   t.strictSame([1, 3.5, 4].map(step), [[1], [3], [4]])
-  t.equal(nextTime(hours, progress, start + 4.5 * hourMs), start + 6 * hourMs)
+  t.equal(getNextRunTime(hours, progress, start + 4.5 * hourMs), start + 6 * hourMs)
   t.strictSame([5, 6].map(step), [[], [6]], 'the time that came early has had its job')
 })
 
 t.test('a slightly slow clock does not trigger occurrences from when the schedule was paused', async (t) => {
   const resumed = skipUntilNow({ lastMs: start, gaps: [] }, start + hourMs)
-  t.equal(dueTimes(seconds, resumed, at(start + hourMs - 5_000), rulesOf('all')), undefined)
+  t.equal(getDueRuns(seconds, resumed, at(start + hourMs - 5_000), rulesOf('all')), undefined)
 })
 
 t.test('no occurrence is due twice or early, however the clock jumps', async (t) => {
@@ -69,13 +69,13 @@ t.test('no occurrence is due twice or early, however the clock jumps', async (t)
     isPassedOver: fc.integer({ min: 0, max: 5 }).map((n) => n === 0),
   })
   let count = 0
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
       let progress = skipUntilNow(undefined, start + 100_000)
       const issued = new Set<number>()
       for (const { nowMs, missed, limit, isPassedOver } of steps) {
         if (isPassedOver) progress = skipUntilNow(progress, nowMs)
-        const due = dueTimes(seconds, progress, at(nowMs), rulesOf(missed, { limit }))
+        const due = getDueRuns(seconds, progress, at(nowMs), rulesOf(missed, { limit }))
         if (due === undefined) continue
         const isWrong = due.times.some((time) => time > nowMs || issued.has(time))
         if (isWrong || due.progress.lastMs < progress.lastMs) return false

@@ -7,11 +7,11 @@ import type { Engine } from '../../../lib/queue/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { encodeDefinition, type ScheduleRecord } from '../../../lib/work/schedules/schedule.js'
 import { ScheduleStore } from '../../../lib/work/schedules/schedule-store.js'
-import { scheduleSettings } from '../../../lib/work/options.js'
+import { parseScheduleOptions } from '../../../lib/work/options.js'
 import { getPayloadForm } from '../../../lib/work/wire/payload.js'
 
 const parts = { when: { everyMs: 1_000 }, form: getPayloadForm(''), input: new Uint8Array(0) }
-const definition = encodeDefinition({ ...scheduleSettings({}, 0), ...parts })
+const definition = encodeDefinition({ ...parseScheduleOptions({}, 0), ...parts })
 
 function record(lastMs: number): ScheduleRecord {
   return { lastMs, gaps: [], service: undefined, definition, isPaused: false, token: undefined, issuedAt: 0 }

@@ -1,14 +1,14 @@
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
-import { fileMs } from '../../fixtures/limits.js'
-import { besideReleases, releases } from '../../fixtures/release.js'
+import { fileTimeoutMs } from '../../fixtures/limits.js'
+import { mixedClusterReleases, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../../queue/fixtures/servers.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import { releasedWorker } from '../fixtures/released.js'
 import { runTicks } from '../fixtures/ticks.js'
 
-t.setTimeout(fileMs)
+t.setTimeout(fileTimeoutMs)
 
 t.test('enqueues exactly one job per second for 300 seconds while processes start and exit', async (t) => {
   const url = `file://${await folder(t)}`
@@ -16,7 +16,7 @@ t.test('enqueues exactly one job per second for 300 seconds while processes star
   t.match(result, { missing: 0, doubled: 0 })
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of mixedClusterReleases) {
   for (const engine of ['file', 'nats'] as const) {
     const skip = engine === 'nats' && (missing('nats-server') ?? false)
     t.test(

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { type Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import { scheduleContract } from '../fixtures/schedule-contract.js'
 import { queuedCrew } from '../fixtures/simulated.js'
@@ -125,7 +125,7 @@ for (const isDefinedAhead of [false, true]) {
       t.ok(times.some((at) => at > sim.now() + dayMs))
       sim.skewClock(0, -30 * dayMs)
       const backAt = sim.now()
-      const warnings = await warningsOf(() => sim.run(5_100))
+      const warnings = await captureWarnings(() => sim.run(5_100))
       t.equal(times.filter((at) => at > backAt && at <= backAt + 5_000).length, 5)
       t.equal(new Set(times).size, times.length)
       t.match(warnings, [/^the schedule "tick" has reached .* a clock is or was wrong/])
@@ -140,7 +140,7 @@ t.test('a peer whose clock is behind does not enqueue duplicate jobs', async (t)
   await crew.work(0).schedule('tick', 5_000, undefined, { missed: 'all' })
   await sim.run(100_000)
   sim.skewClock(1, -90_000)
-  await warningsOf(() => sim.run(20_000))
+  await captureWarnings(() => sim.run(20_000))
   t.equal(times.length, 24)
   t.equal(new Set(times).size, 24)
 })
@@ -217,7 +217,7 @@ t.test('running processes recreate their schedules after the queue loses its dat
   await sim.run(6_000)
   const records = queue.engine.records as NonNullable<typeof queue.engine.records>
   await Promise.all((await records.all()).map((record) => records.replace({ ...record, bytes: undefined }, [])))
-  const warnings = await warningsOf(() => sim.run(15_000))
+  const warnings = await captureWarnings(() => sim.run(15_000))
   t.match(warnings, [/^the queue has lost its data. This process is redefining its \d schedules;/])
   t.ok(warnings.every((warning) => warning.startsWith('the queue has lost')))
   const listed = (await crew.work(1).schedules()).map(({ id, isPaused }) => [id, isPaused])

@@ -6,7 +6,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, type Handler, type ServeOptions } from '../../../lib/work/index.js'
 import { maxSilenceMs } from '../../../lib/work/wire/unresponsive-peer-monitor.js'
 import { long } from '../../fixtures/long.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 import { forEver } from '../fixtures/simulated.js'
 
@@ -117,7 +117,7 @@ t.test('queued pushes wait indefinitely, and each handler gets the full default 
 
 t.test('pushes dropped by a timeout or shutdown are counted, with one warning per cause', async (t) => {
   const { crew, sim, caller, worker } = await serving(() => forEver)
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     await crew.value(Promise.all([0, 50, 50, undefined].map((timeout) => caller.push('it', 0, { timeout }))))
     await sim.run(100)
     t.equal(worker.stats.dropped, 2)
@@ -177,7 +177,7 @@ t.test('calls share one listener on their signal, and remove it', async (t) => {
 
 t.test('a request to a handler that returns a Readable gets the last chunk, and warns once', async (t) => {
   const { crew, caller } = await serving(() => () => Readable.from(['a', 'b']))
-  const warnings = await warningsOf(async () => {
+  const warnings = await captureWarnings(async () => {
     t.strictSame(await crew.value(Promise.all([caller.request('it'), caller.request('it')])), ['b', 'b'])
   })
   t.equal(warnings.length, 1)

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { AdmissionQueue } from '../../../lib/work/server/admission.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('queues items in order when all slots are taken, and rejects them when the queue is full', async (t) => {
   const slots = new AdmissionQueue<number>(2, 2)
@@ -27,7 +27,7 @@ t.test('without a queue, rejects an item when all slots are taken', async (t) =>
 t.test('respects both limits and loses no items in any sequence of operations', async () => {
   const sizes = fc.tuple(fc.integer({ min: 1, max: 5 }), fc.integer({ min: 0, max: 5 }))
   const steps = fc.array(fc.constantFrom('take', 'release', 'leave'), { maxLength: 200 })
-  holds(
+  assertProperty(
     fc.property(sizes, steps, ([concurrency, queue], todo) => {
       const slots = new AdmissionQueue<number>(concurrency, queue)
       const running: number[] = []

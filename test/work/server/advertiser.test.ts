@@ -2,7 +2,7 @@ import t from 'tap'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import type { PeerPort } from '../../../lib/peer/port.js'
 import { Advertiser } from '../../../lib/work/server/advertiser.js'
-import { serviceSettings } from '../../../lib/work/options.js'
+import { parseServeOptions } from '../../../lib/work/options.js'
 import { ServiceRegistry } from '../../../lib/work/routing/service-registry.js'
 import { RPCServer } from '../../../lib/work/server/server.js'
 import { Service } from '../../../lib/work/server/service.js'
@@ -56,7 +56,7 @@ function newAdvertiser() {
     new Map(),
     new Map(),
   )
-  const service = new Service('double', (n: number) => 2 * n, serviceSettings({}))
+  const service = new Service('double', (n: number) => 2 * n, parseServeOptions({}))
   server.services.set(service.name, service)
   return { port, adverts, service }
 }

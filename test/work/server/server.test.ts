@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Dispatcher, type Handler } from '../../../lib/work/index.js'
-import { warningsOf } from '../../fixtures/warnings.js'
+import { captureWarnings } from '../../fixtures/warnings.js'
 import { Crew } from '../fixtures/crew.js'
 
 const latencyMs = 40
@@ -37,7 +37,7 @@ t.test('the initial sync extends neither the deadline of a handler nor the wait 
   // An accepted push is never cancelled by its caller, so only the worker's deadline applies.
   crew.watch(caller.push('it', 'running', { timeout: 1_000 }))
   crew.watch(caller.push('it', 'queued', { timeout: 900 }))
-  await warningsOf(async () => {
+  await captureWarnings(async () => {
     await crew.sim.run(latencyMs + 950)
     t.equal(crew.work(1).stats.dropped, 1)
     await crew.sim.run(1_000)

@@ -4,16 +4,22 @@ import {
   writeAttemptFields,
   CallFlag,
   type CallHead,
-  callMessage,
+  createCallMessage,
   readCall,
   maxTraceBytes,
 } from '../../../lib/work/wire/call-message.js'
-import { frameHead, messageHeadBytes, MessageKind, newMessage, readMessages } from '../../../lib/work/wire/frame.js'
-import { holds } from '../../fixtures/holds.js'
+import {
+  createFrameHead,
+  messageHeadBytes,
+  MessageKind,
+  allocateMessage,
+  readMessages,
+} from '../../../lib/work/wire/frame.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('a call message survives an encode and decode round trip for any attempt number', async (t) => {
   const text = fc.string({ minLength: 1, maxLength: 40, unit: 'grapheme' })
-  holds(
+  assertProperty(
     fc.property(
       text,
       fc.option(text, { nil: undefined }),
@@ -26,9 +32,9 @@ t.test('a call message survives an encode and decode round trip for any attempt 
         const { stream, keyed, traced } = CallFlag
         const flags = stream | (key === undefined ? 0 : keyed) | (trace === undefined ? 0 : traced)
         const keyBytes = key === undefined ? key : Buffer.from(key)
-        const message = callMessage(flags, Buffer.from(service), keyBytes, input, trace)
+        const message = createCallMessage(flags, Buffer.from(service), keyBytes, input, trace)
         writeAttemptFields(message, serial, attempt, budgetMs)
-        const bytes = Buffer.concat([frameHead(7, 9), message, newMessage(MessageKind.cancel, 3, 0)])
+        const bytes = Buffer.concat([createFrameHead(7, 9), message, allocateMessage(MessageKind.cancel, 3, 0)])
         const seen: unknown[] = []
         const isWell = readMessages(bytes, ({ kind, serial: of, at, end }) => {
           const head = kind === MessageKind.call ? readCall(bytes, at, end) : undefined
@@ -49,7 +55,7 @@ t.test('a call message survives an encode and decode round trip for any attempt 
 
 t.test('a call message with an oversized trace context is malformed', async (t) => {
   const read = (bytes: number): CallHead | undefined => {
-    const message = callMessage(CallFlag.traced, Buffer.from('s'), undefined, undefined, new Uint8Array(bytes))
+    const message = createCallMessage(CallFlag.traced, Buffer.from('s'), undefined, undefined, new Uint8Array(bytes))
     return readCall(message, messageHeadBytes, message.length)
   }
   t.equal(read(maxTraceBytes)?.trace?.length, maxTraceBytes)
@@ -57,7 +63,7 @@ t.test('a call message with an oversized trace context is malformed', async (t) 
 })
 
 t.test('decoding arbitrary bytes never throws or returns an input offset outside the message', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       const head = readCall(Buffer.from(bytes), 0, bytes.length)
       return head === undefined || head.inputAt <= bytes.length
@@ -67,7 +73,7 @@ t.test('decoding arbitrary bytes never throws or returns an input offset outside
 })
 
 t.test('a timeout that exceeds 32 bits is sent as no timeout, so the worker does not abort early', async (t) => {
-  const message = callMessage(0, Buffer.from('a'), undefined, undefined)
+  const message = createCallMessage(0, Buffer.from('a'), undefined, undefined)
   writeAttemptFields(message, 1, 1, 2 ** 32 + 5)
   t.equal(readCall(message, 8, message.length)?.budgetMs, 0)
 })

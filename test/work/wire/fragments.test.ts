@@ -38,13 +38,13 @@ t.test('a large value is sent in fragments and reassembled', async (t) => {
   sender.add(inputFragment, 1, large, () => (isSent = true))
   for (const { offset, isLast, bytes } of sent) {
     t.ok(receiver.append(offset, isLast, bytes))
-    sender.acked(inputFragment, 1, receiver.ack())
+    sender.handleAck(inputFragment, 1, receiver.takeAckBytes())
   }
   t.notOk(isSent, 'the last bytes are acknowledged once the value is assembled')
   let whole: Uint8Array | undefined
   receiver.assemble(clock, (bytes) => (whole = bytes))
   t.ok(whole !== undefined && Buffer.compare(whole, large) === 0)
-  sender.acked(inputFragment, 1, receiver.lastAck())
+  sender.handleAck(inputFragment, 1, receiver.takeFinalAckBytes())
   t.ok(isSent)
 })
 
@@ -56,11 +56,11 @@ t.test('the sender respects its window and interleaves the fragments of differen
   t.ok(waiting >= 256 << 10 && waiting < 320 << 10)
   sender.add(outputFragment, 2, value(3_000_000), () => undefined)
   t.equal(sent.length, atFirst, 'the window is full')
-  sender.acked(inputFragment, 1, 200_000)
+  sender.handleAck(inputFragment, 1, 200_000)
   const serials = sent.slice(atFirst).map(({ serial }) => serial)
   t.ok(serials.includes(1) && serials.includes(2))
-  sender.acked(inputFragment, 1, 1e9)
-  sender.acked(outputFragment, 99, 5)
+  sender.handleAck(inputFragment, 1, 1e9)
+  sender.handleAck(outputFragment, 99, 5)
   t.ok(sent.length < 70, 'a receiver that acknowledges more than was sent gains nothing')
 })
 
@@ -81,7 +81,7 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
       unacked += bytes.length
       arrivedAt = Math.max(arrivedAt, now + roundTripMs / 2) + bytes.length / bytesPerMs
       receiver.append(offset, isLast, bytes)
-      const acked = receiver.ack()
+      const acked = receiver.takeAckBytes()
       if (acked > 0) acks.push({ at: arrivedAt + roundTripMs / 2, bytes: acked })
     }
     most = Math.max(most, unacked)
@@ -89,7 +89,7 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
     if (ack === undefined) break
     now = ack.at
     unacked -= ack.bytes
-    sender.acked(inputFragment, 1, ack.bytes)
+    sender.handleAck(inputFragment, 1, ack.bytes)
   }
   return most
 }
@@ -119,7 +119,7 @@ for (const [release, ackBytes] of [
       const count = (unacked.get(serial) ?? 0) + bytes.length
       const isAcked = isLast || count >= ackBytes
       unacked.set(serial, isAcked ? 0 : count)
-      if (isAcked) sender.acked(inputFragment, serial, count)
+      if (isAcked) sender.handleAck(inputFragment, serial, count)
     }
     t.equal(arrived, 50)
     t.ok(most < 30, `${most} pieces of 48 KiB were on their way`)

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  countMessage,
-  frameHead,
-  incarnation32,
+  createCountMessage,
+  createFrameHead,
+  toWireIncarnation,
   messageHeadBytes,
   MessageKind,
   readFrameHead,
@@ -12,13 +12,13 @@ import {
   readU32,
   RejectionReason,
   rejectionBytes,
-  rejectionMessage,
-  serialsMessages,
+  createRejectionMessage,
+  createSerialListMessages,
 } from '../../../lib/work/wire/frame.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('a frame header holds the sender and receiver incarnations, and invalid ones are rejected', async (t) => {
-  t.strictSame(readFrameHead(frameHead(5, 0)), { sender: 5, receiver: 0 })
+  t.strictSame(readFrameHead(createFrameHead(5, 0)), { sender: 5, receiver: 0 })
   for (const bad of [
     [],
     [0x77],
@@ -31,30 +31,30 @@ t.test('a frame header holds the sender and receiver incarnations, and invalid o
 })
 
 t.test('a 32-bit incarnation is never 0 and differs from the next one', async (t) => {
-  t.ok(incarnation32(0) > 0 && incarnation32(2 ** 47) < 2 ** 32)
-  t.not(incarnation32(1_700_000_000_000), incarnation32(1_700_000_000_001))
+  t.ok(toWireIncarnation(0) > 0 && toWireIncarnation(2 ** 47) < 2 ** 32)
+  t.not(toWireIncarnation(1_700_000_000_000), toWireIncarnation(1_700_000_000_001))
 })
 
 t.test('counts and serial numbers survive an encode and decode round trip', async (t) => {
-  const count = countMessage(MessageKind.credit, 5, 2 ** 32 - 1)
+  const count = createCountMessage(MessageKind.credit, 5, 2 ** 32 - 1)
   t.equal(readU32(count, messageHeadBytes), 2 ** 32 - 1)
-  const refusal = rejectionMessage(1, { stamp: 2, inflight: 3 }, RejectionReason.busy, 1e12)
+  const refusal = createRejectionMessage(1, { stamp: 2, inflight: 3 }, RejectionReason.busy, 1e12)
   t.equal(refusal.length, messageHeadBytes + rejectionBytes)
   const calls = Array.from({ length: 10_000 }, (_, i) => ({ serial: 2 ** 32 - 1 - i }))
-  const messages = serialsMessages(MessageKind.verifyRunning, calls)
+  const messages = createSerialListMessages(MessageKind.verifyRunning, calls)
   t.equal(messages.length, 2)
   const serials = messages.flatMap((message) => readSerials(message, messageHeadBytes, message.length))
   t.strictSame(
     serials,
     calls.map(({ serial }) => serial),
   )
-  t.strictSame(serialsMessages(MessageKind.verifyRunning, []), [])
+  t.strictSame(createSerialListMessages(MessageKind.verifyRunning, []), [])
 })
 
 t.test('parsing arbitrary bytes never throws or yields a message that extends past the frame', async () => {
-  holds(
+  assertProperty(
     fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
-      const bytes = Buffer.concat([frameHead(1, 1), tail])
+      const bytes = Buffer.concat([createFrameHead(1, 1), tail])
       readMessages(bytes, ({ at, end }) => {
         if (at > end || end > bytes.length) throw new Error('beyond the end')
         return true

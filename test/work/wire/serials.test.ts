@@ -1,13 +1,13 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { SerialTable } from '../../../lib/work/wire/serials.js'
-import { holds } from '../../fixtures/holds.js'
+import { assertProperty } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
 
 t.test('a serial number table behaves like a Map', async () => {
   const [add, remove] = [fc.record({ add: fc.nat(500) }), fc.record({ remove: fc.nat(500) })]
   const step = fc.oneof(add, remove, fc.constant('next' as const))
-  holds(
+  assertProperty(
     fc.property(fc.array(step, { maxLength: 300 }), fc.nat(2 ** 32 - 1), (steps, start) => {
       const serials = new SerialTable<{ serial: number }>()
       const model = new Map<number, { serial: number }>()

@@ -8,7 +8,7 @@ import { Servent } from '../../../lib/servent/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { releasedPackage, releases } from '../../fixtures/release.js'
 import { Relay } from '../../fixtures/relay.js'
-import { Script, scriptFile, sourceOf } from '../../fixtures/script.js'
+import { Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
 const blockMs = 10_000
@@ -21,8 +21,8 @@ async function pair(t: Test, code: string, options: TelepathineOptions = {}, com
   const lib = commit && pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
   const peer = await new Telepathine(0, [], options).start().ready()
   const program = `
-    import { Telepathine } from '${lib === undefined ? sourceOf('telepathine') : `${lib}/index.js`}'
-    import { Dispatcher } from '${lib === undefined ? sourceOf('telepathine/work') : `${lib}/work/index.js`}'
+    import { Telepathine } from '${lib === undefined ? entryPointUrl('telepathine') : `${lib}/index.js`}'
+    import { Dispatcher } from '${lib === undefined ? entryPointUrl('telepathine/work') : `${lib}/work/index.js`}'
     const block = (ms) => (Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms), 'done')
     const peer = await new Telepathine(0, ['${peer.name}'], ${JSON.stringify(options)}).start().ready()
     ${code}`
@@ -35,8 +35,8 @@ async function pair(t: Test, code: string, options: TelepathineOptions = {}, com
 /** Starts a worker in a child process, and a local caller that reaches it through a proxy. */
 async function behindProxy(t: Test, options: TelepathineOptions = {}) {
   const program = `
-    import { Telepathine } from '${sourceOf('telepathine')}'
-    import { Dispatcher } from '${sourceOf('telepathine/work')}'
+    import { Telepathine } from '${entryPointUrl('telepathine')}'
+    import { Dispatcher } from '${entryPointUrl('telepathine/work')}'
     const peer = await new Telepathine(0, [], ${JSON.stringify(options)}).start().ready()
     const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
     const work = new Dispatcher(peer)
@@ -144,7 +144,7 @@ t.test("an HTTP client gets a blocked worker's result, directly or through anoth
 
 t.test('a servent job receives the response of a blocked node', async (t) => {
   const code = `
-    const { Servent } = await import('${sourceOf('telepathine/servent')}')
+    const { Servent } = await import('${entryPointUrl('telepathine/servent')}')
     const servent = new Servent({ peer })
     servent.createWorker('block', block)
     servent.listen()`
@@ -166,7 +166,7 @@ t.test('a servent job receives the response of a blocked node', async (t) => {
 
 t.test('a mapper gets the result of a blocked agent', async (t) => {
   const code = `
-    const { Actor, Agent } = await import('${sourceOf('telepathine/nanite')}')
+    const { Actor, Agent } = await import('${entryPointUrl('telepathine/nanite')}')
     class Slow extends Actor { static expose = ['block']; block(ms) { return block(ms) } }
     new Agent(peer).register(new Slow())`
   const mapper = new Mapper((await pair(t, code)).peer)

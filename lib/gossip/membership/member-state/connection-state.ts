@@ -41,7 +41,7 @@ export class ConnectionState {
     return this.#lastKnownBacklogBytes > overloadFactor * thresholds.highWaterMarkBytes
   }
 
-  static #writable(member: HasConnectionState): ConnectionState {
+  static #getWritableState(member: HasConnectionState): ConnectionState {
     const connection = member.connection as ConnectionState
     return connection === ConnectionState.initial ? (member.connection = new ConnectionState()) : connection
   }
@@ -49,12 +49,12 @@ export class ConnectionState {
   // ---- the send backlog
 
   static addToBacklog(member: HasConnectionState, bytes: number): void {
-    ConnectionState.#writable(member).#lastKnownBacklogBytes += bytes
+    ConnectionState.#getWritableState(member).#lastKnownBacklogBytes += bytes
   }
 
   /** Records the backlog that the host has reported, and returns whether it has shrunk. */
   static reportBacklog(member: HasConnectionState, bytes: number): boolean {
-    const connection = ConnectionState.#writable(member)
+    const connection = ConnectionState.#getWritableState(member)
     const hasShrunk = bytes < connection.#lastKnownBacklogBytes
     connection.#lastKnownBacklogBytes = bytes
     if (connection.isCongested) crossings.highWaterMarkBytes++
@@ -68,24 +68,24 @@ export class ConnectionState {
 
   /** Records that a broadcast is waiting for the connection to drain. */
   static markBlocking(member: HasConnectionState, now: number): void {
-    if (member.connection.blockingSince === Infinity) ConnectionState.#writable(member).blockingSince = now
+    if (member.connection.blockingSince === Infinity) ConnectionState.#getWritableState(member).blockingSince = now
   }
 
   // ---- requests and responses
 
   /** Counts a datagram that asks for a response, and returns `unansweredDatagrams`. */
   static countDatagram(member: HasConnectionState): number {
-    return ++ConnectionState.#writable(member).unansweredDatagrams
+    return ++ConnectionState.#getWritableState(member).unansweredDatagrams
   }
 
   static markDatagramResponse(member: HasConnectionState, now: number): void {
-    const connection = ConnectionState.#writable(member)
+    const connection = ConnectionState.#getWritableState(member)
     connection.unansweredDatagrams = 0
     connection.datagramResponseAt = now
   }
 
   static recordRoundTrip(member: HasConnectionState, ms: number): void {
-    const connection = ConnectionState.#writable(member)
+    const connection = ConnectionState.#getWritableState(member)
     connection.roundTripMs = Math.min(connection.roundTripMs ?? ms, ms)
   }
 }

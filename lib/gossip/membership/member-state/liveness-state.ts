@@ -41,60 +41,60 @@ export class LivenessState {
    */
   lastSeenBeforeSleep = Infinity
 
-  static #writable(member: HasLivenessState): LivenessState {
+  static #getWritableState(member: HasLivenessState): LivenessState {
     const { liveness } = member
     return liveness === LivenessState.initial ? (member.liveness = new LivenessState()) : liveness
   }
 
   /** Updates the member's heartbeat. A lower value is ignored, because heartbeats never decrease. */
-  static raiseBeat(member: HasLivenessState, beat: number): void {
+  static raiseHeartbeat(member: HasLivenessState, beat: number): void {
     if (beat > member.beat) member.beat = beat
   }
 
   // ---- watching
 
   static watch(member: HasLivenessState, detector: PhiAccrualDetector): void {
-    LivenessState.#writable(member).detector = detector
+    LivenessState.#getWritableState(member).detector = detector
   }
 
   static setWatchedTemporarily(member: HasLivenessState, isTemporary: boolean): void {
-    LivenessState.#writable(member).isWatchedTemporarily = isTemporary
+    LivenessState.#getWritableState(member).isWatchedTemporarily = isTemporary
   }
 
   static unwatch(member: HasLivenessState): void {
-    const liveness = LivenessState.#writable(member)
+    const liveness = LivenessState.#getWritableState(member)
     liveness.detector = undefined
     liveness.isWatchedTemporarily = false
   }
 
   static markProbed(member: HasLivenessState, now: number): void {
-    LivenessState.#writable(member).probedAt = now
+    LivenessState.#getWritableState(member).probedAt = now
   }
 
   // ---- suspicion
 
   static suspect(member: HasLivenessState, beat: number, now: number): Readonly<Suspicion> {
     member.state = 'suspect'
-    return (LivenessState.#writable(member).suspicion = new Suspicion(beat, now))
+    return (LivenessState.#getWritableState(member).suspicion = new Suspicion(beat, now))
   }
 
   static clearSuspicion(member: HasLivenessState): void {
-    LivenessState.#writable(member).suspicion = undefined
+    LivenessState.#getWritableState(member).suspicion = undefined
     if (member.state === 'suspect') member.state = 'alive'
   }
 
   static markRefuted(member: HasLivenessState, beat: number): void {
-    LivenessState.#writable(member).refutedBeat = beat
+    LivenessState.#getWritableState(member).refutedBeat = beat
   }
 
   // ---- death
 
   static markRefused(member: HasLivenessState): void {
-    LivenessState.#writable(member).wasRefused = true
+    LivenessState.#getWritableState(member).wasRefused = true
   }
 
   static markStopped(member: HasLivenessState, how: 'dead' | 'left', at: number): void {
-    const liveness = LivenessState.#writable(member)
+    const liveness = LivenessState.#getWritableState(member)
     member.state = how
     liveness.deadBeat = member.beat
     liveness.stoppedAt = at
@@ -102,7 +102,7 @@ export class LivenessState {
   }
 
   static revive(member: HasLivenessState): void {
-    const liveness = LivenessState.#writable(member)
+    const liveness = LivenessState.#getWritableState(member)
     member.state = 'alive'
     liveness.stoppedAt = Infinity
     liveness.suspicion = undefined
@@ -112,12 +112,12 @@ export class LivenessState {
   // ---- after this peer has slept
 
   static markUnverified(member: HasLivenessState, since: number): void {
-    const liveness = LivenessState.#writable(member)
+    const liveness = LivenessState.#getWritableState(member)
     liveness.lastSeenBeforeSleep = Math.min(liveness.lastSeenBeforeSleep, since)
   }
 
   /** Records that the member was alive at the time `at`. Only the current time clears `lastSeenBeforeSleep`. */
   static markSeen(member: HasLivenessState, at: number, now: number): void {
-    LivenessState.#writable(member).lastSeenBeforeSleep = at >= now ? Infinity : at
+    LivenessState.#getWritableState(member).lastSeenBeforeSleep = at >= now ? Infinity : at
   }
 }

@@ -38,7 +38,7 @@ export class ReplicationState {
   /** When this peer last reported that it omitted entries of the member's log, per cause. */
   omissionReportedAt: Readonly<Partial<Record<OmissionCause, number>>> | undefined = undefined
 
-  static #writable(member: HasReplicationState): ReplicationState {
+  static #getWritableState(member: HasReplicationState): ReplicationState {
     const { replication } = member
     return replication === ReplicationState.initial ? (member.replication = new ReplicationState()) : replication
   }
@@ -47,56 +47,57 @@ export class ReplicationState {
 
   /** Receipts are cumulative and can arrive out of order, so a lower version is ignored. */
   static ack(member: HasReplicationState, version: number): void {
-    if (version > member.replication.ackedVersion) ReplicationState.#writable(member).ackedVersion = version
+    if (version > member.replication.ackedVersion) ReplicationState.#getWritableState(member).ackedVersion = version
   }
 
   static markBypassed(member: HasReplicationState, version: number): void {
-    ReplicationState.#writable(member).bypassedVersion = version
+    ReplicationState.#getWritableState(member).bypassedVersion = version
   }
 
   /** Forgets all versions of the local log, which a new incarnation has renumbered. */
   static resetLocalVersions(member: HasReplicationState): void {
     if (member.replication === ReplicationState.initial) return
-    const replication = ReplicationState.#writable(member)
+    const replication = ReplicationState.#getWritableState(member)
     replication.ackedVersion = replication.bypassedVersion = 0
   }
 
   static ackTables(member: HasReplicationState, changes: number): void {
-    ReplicationState.#writable(member).ackedTableChanges = changes
+    ReplicationState.#getWritableState(member).ackedTableChanges = changes
   }
 
   static ackHandoff(member: HasReplicationState): void {
-    ReplicationState.#writable(member).hasAckedHandoff = true
+    ReplicationState.#getWritableState(member).hasAckedHandoff = true
   }
 
   // ---- what this peer is receiving of the member's log
 
   static expectEntries(member: HasReplicationState, until: number): void {
-    ReplicationState.#writable(member).incomingUntil = until
+    ReplicationState.#getWritableState(member).incomingUntil = until
   }
 
   static stopExpectingEntries(member: HasReplicationState): void {
-    if (member.replication !== ReplicationState.initial) ReplicationState.#writable(member).incomingUntil = -Infinity
+    if (member.replication !== ReplicationState.initial)
+      ReplicationState.#getWritableState(member).incomingUntil = -Infinity
   }
 
   static expectBroadcasts(member: HasReplicationState, until: number): void {
-    ReplicationState.#writable(member).broadcastsUntil = until
+    ReplicationState.#getWritableState(member).broadcastsUntil = until
   }
 
   static stopExpectingBroadcasts(member: HasReplicationState): void {
-    ReplicationState.#writable(member).broadcastsUntil = -Infinity
+    ReplicationState.#getWritableState(member).broadcastsUntil = -Infinity
   }
 
   static markOutOfOrder(member: HasReplicationState, version: number): void {
-    ReplicationState.#writable(member).outOfOrderVersion = version
+    ReplicationState.#getWritableState(member).outOfOrderVersion = version
   }
 
   static setBeingPulled(member: HasReplicationState, isBeingPulled: boolean): void {
-    ReplicationState.#writable(member).isBeingPulled = isBeingPulled
+    ReplicationState.#getWritableState(member).isBeingPulled = isBeingPulled
   }
 
   static markOmissionReported(member: HasReplicationState, cause: OmissionCause, now: number): void {
-    const replication = ReplicationState.#writable(member)
+    const replication = ReplicationState.#getWritableState(member)
     replication.omissionReportedAt = { ...replication.omissionReportedAt, [cause]: now }
   }
 }

@@ -19,7 +19,7 @@ export class Suspicion {
   /** Whether another peer has reported the suspect as dead. */
   isReportedDead = false
   /** How many times this peer has tried to connect to the suspect to check that report. */
-  checks = 0
+  deathCheckCount = 0
   readonly #observers = new Set<string>()
 
   constructor(beat: number, now: number) {
@@ -66,6 +66,6 @@ export class Suspicion {
   }
 
   countCheck(): void {
-    this.checks++
+    this.deathCheckCount++
   }
 }

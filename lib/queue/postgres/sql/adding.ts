@@ -13,7 +13,7 @@ import {
 import { minRecheckMs } from './waits.js'
 
 /** Converts a list of `JobArgument` objects to inbox rows, with IDs in the same order. */
-const parse = defineHelper(
+const parseJobsSql = defineHelper(
   'parse(list jsonb, now_ms bigint)',
   '@.inbox[]',
   `
@@ -27,7 +27,7 @@ end`,
 )
 
 /** Removes and returns the oldest jobs in the inbox, up to the limit that one statement can store. */
-const unstage = defineHelper(
+const takeFromInboxSql = defineHelper(
   'unstage(out staged @.inbox[], out has_more boolean)',
   'record',
   `
@@ -53,7 +53,7 @@ end`,
  * immediately, because a sweep that can't see this link yet may remove the outcome. Only an older job can be a
  * dependency, so there are no cycles.
  */
-const link = defineHelper(
+const linkDependenciesSql = defineHelper(
   'link(job @.inbox, now_ms bigint)',
   'setof json',
   `
@@ -88,7 +88,7 @@ const expiredTokensSql = (tokens: string): string =>
  * `may_postpone` is set, no jobs are stored yet. The staged jobs then go back to the inbox, and the caller resends the
  * new jobs.
  */
-const admit = defineHelper(
+const storeJobsSql = defineHelper(
   'admit(staged @.inbox[], added @.inbox[], may_postpone boolean, now_ms bigint)',
   'setof json',
   `
@@ -139,7 +139,7 @@ end`,
  * Returns an identity that distinguishes this queue from queues in other databases or on other servers. A standby has
  * the same identity as its primary.
  */
-const place = defineEntryPoint(
+const databaseIdentitySql = defineEntryPoint(
   'place',
   `
 declare
@@ -160,7 +160,7 @@ end`,
  * Either the process's row or a matching identity (`place`) proves that the client is connected to the queue's
  * database. Both are accepted, because a stalled process loses its row, and a moved database has a different identity.
  */
-const stage = defineEntryPoint(
+const stageJobSql = defineEntryPoint(
   'stage',
   `
 declare
@@ -200,4 +200,11 @@ begin
 end`,
 )
 
-export const enqueueFunctions = [parse, unstage, link, admit, place, stage]
+export const enqueueFunctions = [
+  parseJobsSql,
+  takeFromInboxSql,
+  linkDependenciesSql,
+  storeJobsSql,
+  databaseIdentitySql,
+  stageJobSql,
+]

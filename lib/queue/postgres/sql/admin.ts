@@ -22,7 +22,7 @@ const maxCountedJobs = 20_000
 const maxAbortedJobs = 200
 
 /** Takes a list of tokens, and returns those that exist in the queue. */
-const hasJobs = defineEntryPoint(
+const hasJobsSql = defineEntryPoint(
   'has',
   `
 begin
@@ -32,7 +32,7 @@ end`,
 )
 
 /** Removes and returns the inbox jobs with these tokens. Returns null if there are none. */
-const unstageTokens = defineHelper(
+const unstageTokensSql = defineHelper(
   'unstage_tokens(tokens text[])',
   '@.inbox[]',
   `
@@ -49,7 +49,7 @@ end`,
  * Cancels a job, or discards a dead letter. The row keeps its `holder`, so that the process holding the job finds out
  * that it was cancelled.
  */
-const abort = defineEntryPoint(
+const cancelJobSql = defineEntryPoint(
   'abort',
   `
 declare
@@ -78,7 +78,7 @@ end`,
  * Calls `abort` for the first items in a list, and returns a `tried` event for each. If `admit` postpones their jobs,
  * no item is tried.
  */
-const abortSome = defineEntryPoint(
+const cancelJobsSql = defineEntryPoint(
   'abort_some',
   `
 declare
@@ -119,7 +119,7 @@ end`,
  * Requeues a dead letter. That job, and any unclaimed jobs that depend on it, then wait again for their unfinished
  * dependencies.
  */
-const revive = defineEntryPoint(
+const retryDeadLetterSql = defineEntryPoint(
   'revive',
   `
 begin
@@ -138,7 +138,7 @@ begin
 end`,
 )
 
-const rules = defineEntryPoint(
+const listJobControlsSql = defineEntryPoint(
   'rules',
   `
 begin
@@ -149,7 +149,7 @@ begin
 end`,
 )
 
-const setRule = defineEntryPoint(
+const setJobControlSql = defineEntryPoint(
   'set_rule',
   `
 declare
@@ -166,7 +166,7 @@ end`,
 )
 
 /** Returns a rate limit permit, unless another process has used one since. */
-const refund = defineEntryPoint(
+const refundPermitSql = defineEntryPoint(
   'refund',
   `
 begin
@@ -176,7 +176,7 @@ end`,
 )
 
 /** Moves committed jobs out of the inbox, so that counts and lists include them. */
-const emptyInbox = defineEntryPoint(
+const emptyInboxSql = defineEntryPoint(
   'empty_inbox',
   `
 declare
@@ -214,7 +214,7 @@ function pageSql(name: string, filter: string, columns: string, types: readonly 
  * Counts jobs by job name and state, reading only the indexes of the states that it counts. The caller adds up the
  * pages.
  */
-const depths = defineEntryPoint(
+const countJobsByStateSql = defineEntryPoint(
   'depths',
   `
 declare
@@ -251,7 +251,7 @@ end`,
 )
 
 /** Returns a `ListedRow` for each job after the position `from`. */
-const list = defineEntryPoint(
+const listJobsSql = defineEntryPoint(
   'list',
   `
 declare
@@ -310,15 +310,15 @@ end`,
 )
 
 export const adminFunctions = [
-  hasJobs,
-  unstageTokens,
-  abort,
-  abortSome,
-  revive,
-  rules,
-  setRule,
-  refund,
-  emptyInbox,
-  depths,
-  list,
+  hasJobsSql,
+  unstageTokensSql,
+  cancelJobSql,
+  cancelJobsSql,
+  retryDeadLetterSql,
+  listJobControlsSql,
+  setJobControlSql,
+  refundPermitSql,
+  emptyInboxSql,
+  countJobsByStateSql,
+  listJobsSql,
 ]

@@ -25,7 +25,7 @@ const chunkIdSql = (number: string): string => `name || ' ' || lpad((${number}):
 const isChunkSql = `id > name and id < name || '!'`
 
 /** Writes one `BlobChunk`. */
-const write = defineHelper(
+const writeBlobSql = defineHelper(
   'write_blob(name text, args jsonb, payload bytea, expiry bigint)',
   'void',
   `
@@ -51,7 +51,7 @@ end`,
 )
 
 /** Marks a blob as expired and leaves it to the sweep, because deleting takes time in proportion to the size. */
-const expire = defineHelper(
+const expireBlobSql = defineHelper(
   'expire_blob(name text)',
   'void',
   `
@@ -61,7 +61,7 @@ end`,
 )
 
 /** Removes expired blobs. Returns whether more may be left. */
-const sweep = defineHelper(
+const sweepBlobsSql = defineHelper(
   'sweep_blobs(before_ms bigint)',
   'boolean',
   `
@@ -83,7 +83,7 @@ end`,
 )
 
 /** Stores a chunk of a blob, or removes the blob if there is no payload. */
-const put = defineEntryPoint(
+const putBlobSql = defineEntryPoint(
   'put_blob',
   `
 begin
@@ -100,7 +100,7 @@ end`,
  * Returns a blob in chunks, because a large blob would exceed the maximum string length. A null row means that the blob
  * was removed during the read.
  */
-const read = defineEntryPoint(
+const readBlobSql = defineEntryPoint(
   'blob',
   `
 declare
@@ -118,4 +118,4 @@ begin
 end`,
 )
 
-export const blobFunctions = [write, expire, sweep, put, read]
+export const blobFunctions = [writeBlobSql, expireBlobSql, sweepBlobsSql, putBlobSql, readBlobSql]

@@ -38,7 +38,7 @@ export function lockDedupeIdSql(id: string): string {
  * Applies a `DedupedArgument` whose ID is already locked. Returns the token of the waiting job. If another statement
  * has locked that job, it waits if `may_wait` is set, and returns null otherwise.
  */
-const dedupe = defineHelper(
+const dedupeJobSql = defineHelper(
   'dedupe(given jsonb, may_wait boolean, now_ms bigint)',
   'text',
   `
@@ -98,7 +98,7 @@ end`,
  * Inserts the rows for `dedupe` IDs. Returns false if another transaction is inserting one of them. It uses a short
  * lock timeout, because `insert` has no clause that skips such rows.
  */
-const tryInsert = `
+const tryInsertIdsSql = `
 create function @.try_insert_ids#(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
 begin
   insert into dedupes (id, due) select it, 0 from unnest(ids) it order by it on conflict do nothing;
@@ -109,7 +109,7 @@ end$$;
 `
 
 /** Applies a list of `DedupedArgument` objects with distinct IDs. An item that produces no event wasn't attempted. */
-const dedupeSome = defineHelper(
+const dedupeJobsSql = defineHelper(
   'dedupe_some(list jsonb, now_ms bigint)',
   'setof json',
   `
@@ -137,7 +137,7 @@ end`,
 )
 
 /** Removes the IDs whose jobs have finished. Returns whether more IDs may be due for a check. */
-const sweep = defineHelper(
+const sweepDedupeIdsSql = defineHelper(
   'sweep_ids(now_ms bigint)',
   'boolean',
   `
@@ -153,4 +153,4 @@ begin
 end`,
 )
 
-export const dedupingFunctions = [dedupe, tryInsert, dedupeSome, sweep]
+export const dedupingFunctions = [dedupeJobSql, tryInsertIdsSql, dedupeJobsSql, sweepDedupeIdsSql]

@@ -17,7 +17,7 @@ const floorLag = 500
  * it also returns `floors`: for each rank, an ID below which it found no job. A search with `floors` starts at those
  * IDs, so it misses requeued jobs.
  */
-const findHead = defineHelper(
+const findFirstReadyJobSql = defineHelper(
   'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
   'record',
   `
@@ -60,7 +60,7 @@ const isAllowedByControls = `not exists(
  * If `has_turn` is true, the claimed jobs include the first quarantined job across all requested job names. If it is
  * null, each request gets one quarantined job.
  */
-const take = defineHelper(
+const claimJobsSql = defineHelper(
   'take(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint)',
   'setof json',
   `
@@ -177,7 +177,7 @@ end`,
 )
 
 /** Unblocks the deduplicated jobs that were waiting for the handlers of these cancelled jobs to finish. */
-const releaseSuccessors = defineHelper(
+const releaseSuccessorsSql = defineHelper(
   'let_go(tokens text[])',
   'setof json',
   `
@@ -194,7 +194,7 @@ end`,
  * Applies a list of `HeldJobChange` objects, with at most one per token. A process that was presumed dead may still
  * change a job that no other process has claimed since, and may finish any job that has no outcome.
  */
-const change = defineHelper(
+const changeHeldJobsSql = defineHelper(
   'change(me uuid, changes jsonb, keep bigint, now_ms bigint)',
   'setof json',
   `
@@ -263,7 +263,7 @@ end`,
  * Reconciles the jobs that a process believes it holds with those that the database lists for a range of its holders.
  * They differ when the response to a batch was lost.
  */
-const reconcile = defineHelper(
+const reconcileHeldJobsSql = defineHelper(
   'reconcile(lowest uuid, highest uuid, known text[])',
   'setof json',
   `
@@ -286,4 +286,10 @@ begin
 end`,
 )
 
-export const claimFunctions = [findHead, take, releaseSuccessors, change, reconcile]
+export const claimFunctions = [
+  findFirstReadyJobSql,
+  claimJobsSql,
+  releaseSuccessorsSql,
+  changeHeldJobsSql,
+  reconcileHeldJobsSql,
+]

@@ -13,7 +13,7 @@ export function renewLeaseSql(args: string): string {
   set expires = excluded.expires, peers = case when ${args}->'peers' is null then old.peers else excluded.peers end`
 }
 
-const renew = defineEntryPoint(
+const renewLeaseFunctionSql = defineEntryPoint(
   'renew',
   `
 begin
@@ -29,7 +29,7 @@ end`,
  * A job that loses its worker for the second time is quarantined. `take` stores the claim time of quarantined jobs in
  * `due`, which shows which one started last.
  */
-const evict = defineEntryPoint(
+const evictProcessSql = defineEntryPoint(
   'evict',
   `
 declare
@@ -78,7 +78,7 @@ begin
 end`,
 )
 
-const peers = defineEntryPoint(
+const listPeersSql = defineEntryPoint(
   'peers',
   `
 begin
@@ -86,4 +86,4 @@ begin
 end`,
 )
 
-export const leaseFunctions = [renew, evict, peers]
+export const leaseFunctions = [renewLeaseFunctionSql, evictProcessSql, listPeersSql]

@@ -33,7 +33,7 @@ where name not in (select name from @.counters) on conflict do nothing;
  * The function runs as the owner, because other roles may not set the sequence. It writes no rows, so it can be called
  * in a user's transaction.
  */
-const raiseSerials = `
+const advanceSequenceSql = `
 create function @.raise_serials#() returns void language plpgsql security definer set search_path = @, pg_temp as $$
 declare
   recent bigint := (select value from counters where name = 'serials');
@@ -55,7 +55,7 @@ end$$;
  * Restores the sequence and the initial rows. Every function that uses a counter or the sequence calls this first,
  * unless it has already checked that the sequence is ahead.
  */
-const restore = defineHelper(
+const restoreSchemaStateSql = defineHelper(
   'restore()',
   'void',
   `
@@ -68,4 +68,4 @@ begin
 end`,
 )
 
-export const repairFunctions = [raiseSerials, restore]
+export const repairFunctions = [advanceSequenceSql, restoreSchemaStateSql]

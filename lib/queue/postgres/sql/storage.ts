@@ -4,7 +4,7 @@ import { maxResultBytes, nowMs, maxScannedRows, defineEntryPoint, isPaged, nextP
 /**
  * Takes a list of groups and keys, and returns the revision and bytes of each, until the result size limit is reached.
  */
-const read = defineEntryPoint(
+const readEntriesSql = defineEntryPoint(
   'read',
   `
 declare
@@ -21,7 +21,7 @@ begin
 end`,
 )
 
-const readGroup = defineEntryPoint(
+const readGroupSql = defineEntryPoint(
   'read_group',
   `
 declare
@@ -48,7 +48,7 @@ end`,
  * gets its revision only after it is inserted, because until then another process could create and remove the same key
  * with a higher revision.
  */
-const replace = defineEntryPoint(
+const replaceEntriesSql = defineEntryPoint(
   'replace',
   `
 declare
@@ -89,7 +89,7 @@ end`,
  * cursor consists of an epoch and a transaction snapshot. Removing a record or restarting the server starts a new
  * epoch, in which any record may have changed. Subsequent pages use the cursor from the first page.
  */
-const recordChanges = defineEntryPoint(
+const recordChangesSql = defineEntryPoint(
   'record_changes',
   `
 declare
@@ -117,4 +117,4 @@ begin
 end`,
 )
 
-export const storageFunctions = [read, readGroup, replace, recordChanges]
+export const storageFunctions = [readEntriesSql, readGroupSql, replaceEntriesSql, recordChangesSql]

@@ -5,7 +5,7 @@ const autovacuumOptions = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacu
  * The tables of the initial schema. Times are Unix time in ms. Names are stored as UTF-8 in `bytea`, because `text`
  * can't contain NUL.
  */
-const initialTables = `
+const initialTablesSql = `
 create table @.format (format integer primary key, release text not null);
 create sequence @.serials;
 create table @.counters (name text primary key, value bigint not null);
@@ -117,12 +117,12 @@ create index blobs_expiry on @.blobs (expires) where expires is not null;
 /**
  * A batch locks its process's row in `fences` instead of its lease, so that a lease renewal never waits for a batch.
  */
-const fences = `
+const fencesTableSql = `
 -- The database ignores the steps of a process up to this number.
 create table @.fences (process uuid primary key, number bigint not null) with (fillfactor = 50);
 `
 
-const items = `
+const itemsTableSql = `
 -- The values of stores. A revision is the id of the transaction that wrote the value.
 -- Until claim_ends, the key is reserved for an update that has been losing since the time in claim.
 create table @.items (
@@ -138,7 +138,7 @@ create table @.items (
 create index items_expiry on @.items (expires) where expires is not null;
 `
 
-const dedupes = `
+const dedupesTableSql = `
 -- The latest job of each id of dedupe, and the one after which it begins. due: when the sweep looks at the row.
 create table @.dedupes (
   id text collate "C" primary key,
@@ -152,7 +152,7 @@ create table @.dedupes (
 create index dedupes_due on @.dedupes (due);
 `
 
-const losses = `
+const lossesTableSql = `
 -- The ids of jobs that have lost a worker. After a second loss, the rank of a job shows that it is quarantined.
 create table @.losses (id bigint primary key) ${autovacuumOptions};
 `
@@ -168,9 +168,9 @@ export interface TableChange {
  * again.
  */
 export const tableChanges: readonly TableChange[] = [
-  { creates: 'format', sql: initialTables },
-  { creates: 'fences', sql: fences },
-  { creates: 'items', sql: items },
-  { creates: 'dedupes', sql: dedupes },
-  { creates: 'losses', sql: losses },
+  { creates: 'format', sql: initialTablesSql },
+  { creates: 'fences', sql: fencesTableSql },
+  { creates: 'items', sql: itemsTableSql },
+  { creates: 'dedupes', sql: dedupesTableSql },
+  { creates: 'losses', sql: lossesTableSql },
 ]

@@ -20,7 +20,7 @@ const maxRecheckMs = 3_600_000
  * Without `is_thorough`, it stops at the first unfinished dependency. It starts with the newest dependency, which
  * usually finishes last.
  */
-const examine = defineHelper(
+const checkDependenciesSql = defineHelper(
   'examine(job text, is_thorough boolean, out readiness jsonb, out cost integer)',
   'record',
   `
@@ -59,7 +59,7 @@ end`,
  * by the jobs' due time rather than by a dependency's outcome. Once the limit on links is reached, the remaining jobs
  * are left for a later batch.
  */
-const promote = defineHelper(
+const promoteJobsSql = defineHelper(
   'promote(tokens text[], is_due boolean, now_ms bigint)',
   'setof json',
   `
@@ -109,7 +109,7 @@ end`,
 )
 
 /** Records in `nudges` that these jobs have a new outcome, if any other jobs depend on them. */
-const nudge = defineHelper(
+const recordNewOutcomesSql = defineHelper(
   'nudge(tokens text[])',
   'setof json',
   `
@@ -124,7 +124,7 @@ end`,
  * Unblocks locked jobs that were waiting for dependencies. The jobs in `doomed` have a failed dependency, and those in
  * `relieved` may have no unfinished dependencies left.
  */
-const release = defineHelper(
+const unblockJobsSql = defineHelper(
   'release(doomed text[], relieved text[], now_ms bigint)',
   'setof json',
   `
@@ -149,7 +149,7 @@ end`,
  * Propagates committed outcomes to dependent jobs. This is a separate step because dependencies that finish
  * concurrently can't see each other's outcomes until they commit.
  */
-const followNudges = defineHelper(
+const propagateOutcomesSql = defineHelper(
   'follow_nudges(now_ms bigint)',
   'setof json',
   `
@@ -221,7 +221,7 @@ const isPending = `predecessor = job.token
  *
  * The caller MUST have locked the `sweep` counter, because two callers could otherwise deadlock on each other's links.
  */
-const forget = defineHelper(
+const removeExpiredJobsSql = defineHelper(
   'forget(tokens text[], room integer, now_ms bigint)',
   'setof json',
   `
@@ -275,4 +275,11 @@ begin
 end`,
 )
 
-export const waitFunctions = [examine, promote, nudge, release, followNudges, forget]
+export const waitFunctions = [
+  checkDependenciesSql,
+  promoteJobsSql,
+  recordNewOutcomesSql,
+  unblockJobsSql,
+  propagateOutcomesSql,
+  removeExpiredJobsSql,
+]

@@ -2,7 +2,7 @@ import { alternatives, alternativeNames, type AlternativeName } from './alternat
 import type { SampleStats } from './sample.js'
 
 /** One measured metric, with results for this library (`ours`) and the alternatives. */
-export interface Figure {
+export interface MetricResult {
   /** The ID by which a row of bench/RESULTS.md refers to this figure. */
   id?: string
   name: string
@@ -28,7 +28,7 @@ export interface Figure {
 export const maxTieRatio = 1.2
 
 /** Whether this library meets the target. Returns undefined if there is no target or no measurement. */
-export function meetsTarget({ target, ours }: Figure): boolean | undefined {
+export function meetsTarget({ target, ours }: MetricResult): boolean | undefined {
   if (target === undefined || ours === undefined) return undefined
   return ours.median <= target.atMost
 }
@@ -46,7 +46,12 @@ export interface Comparison {
  * Compares this library with the best alternative, or returns undefined if there is nothing to compare. The result is a
  * tie if one median lies within the other's range, and the medians differ by at most a factor of {@link maxTieRatio}.
  */
-export function compareWithAlternatives({ unit, better, ours, rivals: theirs = {} }: Figure): Comparison | undefined {
+export function compareWithAlternatives({
+  unit,
+  better,
+  ours,
+  rivals: theirs = {},
+}: MetricResult): Comparison | undefined {
   if (ours === undefined || unit === 'count') return undefined
   const sign = better === 'more' ? -1 : 1
   const [best] = alternativeNames

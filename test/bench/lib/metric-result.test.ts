@@ -1,8 +1,8 @@
 import t from 'tap'
-import { compareWithAlternatives, meetsTarget, type Figure } from '../../../bench/lib/figure.js'
+import { compareWithAlternatives, meetsTarget, type MetricResult } from '../../../bench/lib/metric-result.js'
 import { summarize } from '../../../bench/lib/sample.js'
 
-const figure = (ours: number[], redis: number[]): Figure => ({
+const figure = (ours: number[], redis: number[]): MetricResult => ({
   name: 'latency',
   unit: 'ms',
   ours: summarize(ours),
