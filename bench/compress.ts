@@ -1,6 +1,6 @@
 /**
  * Measures the initial sync of a shared map with and without the `compress` option. Every sync uses new processes, and
- * its values are verified afterward. The parts with a 10 Mbit/s link need root and iproute2.
+ * its values are verified afterward. The scenarios with a 10 Mbit/s link need root and iproute2.
  *
  * - `link`: 5 MB of package manifests over the link, always compared with a raw TCP stream, with and without Brotli.
  *   The targets are at most 0.55 times the plain stream's time, and 1.15 times the compressed stream's.
@@ -37,7 +37,10 @@ const args = readArguments(Object.keys(parts))
 const selectedParts = Object.entries(parts).filter(([part]) => args.runsPart(part))
 if (selectedParts.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
 
-/** Lets the source finish the background work from its writes, which would otherwise inflate its CPU time. */
+/**
+ * How long the donor gets to finish the background work from its writes, which would otherwise inflate its measured CPU
+ * time.
+ */
 const settleMs = args.quick ? 100 : 1_000
 const loopback = ['127.0.0.1', '127.0.0.1'] as const
 
@@ -73,7 +76,7 @@ function compareOnLink(part: string, file: string): Promise<MetricResult[]> {
     })
   const units = { time: 'ms', 'traffic to the receiver': 'bytes' }
   const rivals = part === 'link' ? { tcp: stream(false), tcpBrotli: stream(true) } : {}
-  // The streams need no installation, so they don't depend on `--rivals`.
+  // Always include the raw TCP streams, even without `--rivals`, because they need no installation.
   return compareOption({ includesSystem: () => true }, { part, units, rounds: args.repetitions ?? 5, measure, rivals })
 }
 

@@ -1,6 +1,7 @@
 /**
- * Measures `stop()` and the successor's `joined()` in a rolling restart of three peers with 100,000 counters, with and
- * without the `counterHandoff` option. The target is to take at most 1.2 times as long with the option.
+ * Measures `stop()` on the old process and `joined()` on its replacement, in a rolling restart of three peers with
+ * 100,000 counters, with and without the `counterHandoff` option. The target is to take at most 1.2 times as long with
+ * the option.
  *
  * - `idle`: no counter changes during the restart.
  * - `traffic`: each running peer adds to 1,000 random counters per second.
@@ -20,15 +21,18 @@ import { sleep, until } from './lib/time.js'
 
 type Process = Child<CounterHandoffCommands>
 
-/** The number of additions per second that each peer makes in each part. */
+/** For each scenario, the number of counter additions per second that each peer makes. */
 const parts = { idle: 0, traffic: 1_000 }
 const args = readArguments(Object.keys(parts))
 const peerCount = 3
 const counterCount = args.quick ? 2_000 : 100_000
 const shareCount = peerCount * counterCount
-/** The number of counters that the successor adds to, which shows whether it has inherited a writer ID. */
+/**
+ * The number of counters that the replacement peer adds to. If that creates no new shares, it has inherited the old
+ * peer's writer ID.
+ */
 const probeCount = 1_000
-/** How long to wait for the logs to drop their copies of the initial writes. */
+/** How long to wait for the peers' logs to drop their copies of the initial writes. */
 const settleMs = args.quick ? 500 : 5_000
 const timeoutMs = 60_000
 

@@ -1,6 +1,6 @@
 /**
  * Measures the memory per counter on a peer that receives the shares of many counters from other processes. The `one`
- * part has a single writer and is compared with Redis. The `writers` part also measures additional writers and
+ * scenario has a single writer and is compared with Redis. The `writers` scenario also measures additional writers and
  * deletion.
  *
  * ```
@@ -16,12 +16,13 @@ import { sleep } from './lib/time.js'
 
 const args = readArguments(['one', 'writers'])
 /**
- * The first writer has a fixed cost of about 1.5 MB, so when only `one` runs, it uses more counters to amortize that.
+ * The number of counters. The first writer has a fixed cost of about 1.5 MB, so when only the `one` scenario runs, it
+ * uses more counters to amortize that.
  */
 const count = args.quick ? 2_000 : args.runsPart('writers') ? 20_000 : 100_000
-/** Tables grow by doubling, so the cost of an additional writer is averaged over several. */
+/** The number of additional writers. Tables grow by doubling, so the cost of one has to be averaged over several. */
 const extraWriters = args.quick ? 2 : 20
-/** How long to wait for the logs to drop their copies of the latest writes. */
+/** How long to wait for the peers' logs to drop their copies of the latest writes. */
 const settleMs = 5_000
 
 /** Starts a process that adds 1 to each counter and then leaves the cluster. */

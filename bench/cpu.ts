@@ -75,7 +75,7 @@ async function withWarmUp(count: number, work: (count: number) => Promise<void>)
   return () => work(count).then(() => count)
 }
 
-/** Returns the CPU time per operation, in microseconds, for the package in the given directory. */
+/** Returns the CPU time per operation, in microseconds, for the build of telepathine in `dir`. */
 async function measure(prepare: PrepareWorkload, dir: string): Promise<number> {
   const pair = (await spawnChildren<CpuCommands>(2, 'cpu')) as [Process, Process]
   await Promise.all(

@@ -1,7 +1,7 @@
 /**
  * Measures how long it takes for all survivors to detect that a member's process was killed, or frozen with SIGSTOP.
- * Each round uses a new cluster, in which every member has already sent to all the others. The `return` part measures
- * how long a frozen peer takes to recover.
+ * Each round uses a new cluster, in which every member has already sent a message to all the others. The `return`
+ * scenario measures how long a frozen peer takes to recover.
  *
  * ```
  * node --import tsx bench/death.ts [--rivals] [kill-8 kill-32 stop-8 return]
@@ -16,13 +16,17 @@ import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments(['kill-8', 'kill-32', 'stop-8', 'return'])
 
-/** Collects the survivors' membership events about the victim. A `peer:stop` for any other peer is a false positive. */
+/**
+ * Records when each surviving peer detects that a frozen peer (the victim) is gone or back. A `peer:stop` event for any
+ * other peer is a false positive.
+ */
 class DetectionTracker {
   readonly times = new Map<string, number>()
   falsePositives = 0
 
   /**
-   * Reads new events from all survivors. Returns whether every one of them has reported the victim's stop (or start).
+   * Reads new events from all survivors. Returns whether every one of them has emitted `peer:stop` (or `peer:start`,
+   * depending on `change`) for the victim.
    */
   async poll(cluster: ProcessCluster, victim: string, change: 'stops' | 'starts'): Promise<boolean> {
     await cluster.all(async (child, index) => {

@@ -32,8 +32,8 @@ const idleEntityCount = args.quick ? 10_000 : 100_000
 const idleWindowMs = args.quick ? 1_000 : 6_000
 const joinMs = 2_000
 /**
- * A peer keeps advertising call statistics for several seconds after its last call, so wait this long before measuring
- * it idle.
+ * How long to wait before measuring an idle peer, because it keeps advertising call statistics for several seconds
+ * after its last call.
  */
 const cooldownMs = 11_000
 
@@ -207,12 +207,12 @@ await Promise.all(clusters.map(end))
 for (const engine of engines) await measureIdle(engine)
 await server.end()
 
-/** Builds a single figure from the rounds of both engines. */
+/** Summarizes a metric as a single benchmark result, pooling the samples from both queue engines. */
 function combineEngineResults(quantity: Metric, result: MetricResult): MetricResult {
   return { ...result, ours: summarize(engines.flatMap((engine) => results.get(`${engine} ${quantity}`) ?? [])) }
 }
 
-/** Builds a separate figure for each engine. */
+/** Summarizes a metric as a separate benchmark result for each queue engine. */
 function getResultsPerEngine(quantity: Metric, { name, note: text, ...result }: MetricResult): MetricResult[] {
   return engines.map((engine, i) => ({
     ...result,

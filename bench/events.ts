@@ -1,6 +1,7 @@
 /**
  * Measures the throughput of 100-byte events from one process to one subscriber and to four. A system fails if any
- * event is lost or reordered. The other parts measure this library with a network key, and without a listener.
+ * event is lost or reordered. The `sealed` scenario measures this library with a network key, and `unheard` measures it
+ * without a listener.
  *
  * ```
  * node --import tsx bench/events.ts [--rivals] [one four sealed unheard]
@@ -89,7 +90,10 @@ async function startPeers(kind: PeerKind, subscribers: number): Promise<PubSubGr
   return { all, say: () => all[0].call(kind === 'original' ? 'sayBuffered' : 'say', events), events }
 }
 
-/** Sets up a run of events that have no listener, followed by one that does, which shows that all have arrived. */
+/**
+ * Sets up a benchmark for events that have no listener. Only the last event has one, and its arrival shows that all the
+ * others have arrived too.
+ */
 async function startWithoutListener(): Promise<PubSubGroup> {
   const setup = await startPeers('ours', 1)
   const sender = setup.all[0] as Child<EventsCommands>

@@ -17,7 +17,7 @@ import { type SampleStats, summarize } from './lib/sample.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 15
-/** A cost that scales linearly would grow tenfold. Up to this factor, the cost is treated as independent of size. */
+/** If a tenfold increase in size raises the cost by at most this factor, the cost is treated as independent of size. */
 const maxGrowthFactor = 2
 
 const cases: readonly [command: keyof GrowthCommands, size: number, step: string, things: string][] = [

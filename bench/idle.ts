@@ -1,9 +1,11 @@
 /**
  * Measures the traffic, CPU time and memory of 32 idle peers, each in its own process with default options. It waits 40
  * s and then measures for 15 s. Bytes are read from the loopback counters of a private network namespace, so the
- * systems have to run one after another. The `patient` part measures how much less frequent heartbeats save, and how
- * much they delay failure detection. The `aged` part requires `--minutes`: it lets this library and Serf idle side by
- * side for that long, and then measures their CPU time.
+ * systems have to run one after another.
+ *
+ * The `patient` scenario measures how much CPU time a longer heartbeat interval saves, and how much it delays failure
+ * detection. The `aged` scenario requires `--minutes`: it lets this library and Serf idle side by side for that long,
+ * and then measures their CPU time.
  *
  * ```
  * node --import tsx bench/idle.ts [--rivals] [defaults patient]
@@ -33,8 +35,8 @@ const windowMs = args.quick ? 5_000 : 15_000
 const slowHeartbeatMs = 1_500
 
 /**
- * Per-process traffic in kB/s, CPU usage in percent of a core, and private memory in MB. A server's cost is divided
- * among the processes.
+ * Per-process traffic in kB/s, CPU usage in percent of a core, and private memory in MB. If a system needs a server,
+ * such as NATS, its cost is divided among the processes.
  */
 type Metric = 'wire' | 'cpu' | 'memory'
 
@@ -49,7 +51,7 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
   const after = pids.map(readProcessUsage)
   const cpu = after.map(({ cpuMs }, i) => (cpuMs - (before[i]?.cpuMs ?? NaN)) / (seconds * 10))
   const memory = after.map(({ privateBytes }) => privateBytes / 1e6)
-  // Any processes after the first `count` are servers.
+  // Any processes after the first `count` are servers, such as NATS. Divide their cost among the others.
   const share = (values: number[]): number[] => {
     const servers = values.slice(count).reduce((sum, value) => sum + value, 0)
     return values.slice(0, count).map((value) => value + servers / count)

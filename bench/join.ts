@@ -53,7 +53,8 @@ for (const part of ['silent', 'listening']) {
     {
       ours: freshEachRound(() => measurePeerSync('ours', listening)),
       redis: freshEachRound(measureRedisRead),
-      // The original library has no `joined()`, so only a listener can show that the keys have arrived.
+      // The original library (telepathine 0.3.3) has no `joined()`, so only a listener can show that the keys have
+      // arrived.
       ...(listening && { original: freshEachRound(() => measurePeerSync('original', listening)) }),
     },
     { rounds },

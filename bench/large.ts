@@ -16,7 +16,7 @@ import { sleep, until } from './lib/time.js'
 const args = readArguments()
 const repetitions = args.repetitions ?? 9
 const bytes = 1 << 20
-/** One byte above the default `maxValueBytes`. */
+/** A size that must be rejected, because it is one byte above the default `maxValueBytes`. */
 const tooManyBytes = (8 << 20) + 1
 
 interface SentValue {

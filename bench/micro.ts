@@ -14,7 +14,7 @@ import { summarize } from './lib/sample.js'
 
 const groupOf = (name: string): string => name.split(/[: ]/)[0] ?? name
 const args = readArguments([...new Set(microbenchmarkNames.map(groupOf))])
-/** Samples are short, so that some of them are undisturbed even on a busy machine. */
+/** The duration of one sample. It is short, so that some samples are undisturbed even on a busy machine. */
 const sampleMs = 3
 const samples = args.quick ? 10 : 60
 

@@ -19,7 +19,7 @@ const args = readArguments(['return'])
 await startNetwork()
 
 const writers = 5
-/** Each value is 1,000 bytes. */
+/** The number of keys that each writer sets, with a 1,000-byte value each. */
 const keysPerWriter = args.quick ? 100 : 1_000
 const [senderHost, receiverHost] = hosts
 
@@ -50,7 +50,8 @@ const starters = {
   ours: freshEachRound(() => runOverThrottledLink('narrow', catchUp)),
   tcp: freshEachRound(() => runOverThrottledLink('narrow', stream)),
 }
-// Always include the stream, because it needs no installation and this library's time means little without it.
+// Always include the raw TCP stream, because it needs no installation and this library's time means little without that
+// baseline.
 const columns = await runInterleaved<Metric>({ includesSystem: () => true }, starters, {
   rounds: args.repetitions ?? 5,
 })

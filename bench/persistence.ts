@@ -1,13 +1,15 @@
 /**
- * Measures shared maps with the `persistShared` option. Every part kills the writer, restarts it from its directory,
- * and verifies all values.
+ * Measures shared maps with the `persistShared` option. Every scenario kills the writer, restarts it from its
+ * directory, and verifies all values.
  *
- * - `writes`, `restart`: write throughput and restart time, compared with Redis and its append-only file
- * - `growth`: load time, directory size and memory per key, at 100,000 and at a million keys
- * - `stalls`: the longest event-loop block while writing, compacting and loading a million keys
- * - `cpu`: CPU time per write, with and without the option
+ * - `writes`, `restart`: write throughput and restart time, compared with Redis and its append-only file.
+ * - `growth`: load time, directory size and memory per key, at 100,000 and at a million keys.
+ * - `stalls`: the longest event loop stall while writing, compacting and loading a million keys.
+ * - `cpu`: CPU time per write, with and without the option.
  *
- *     node --import tsx bench/persistence.ts [--rivals] [--quick] [writes restart growth stalls cpu]
+ * ```
+ * node --import tsx bench/persistence.ts [--rivals] [--quick] [writes restart growth stalls cpu]
+ * ```
  */
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -185,7 +187,7 @@ async function measureStalls(): Promise<MetricResult[]> {
     await writer.call('longestStall')
     await writer.call('write', writes)
     const writing = await writer.call('longestStall')
-    // Compaction replaces the file, so keys are overwritten until the old one is gone.
+    // Keep overwriting keys until the old file is gone, which shows that a compaction has replaced it.
     const oldFiles = readdirSync(directory)
     while (readdirSync(directory).some((name) => oldFiles.includes(name))) {
       writes = { first: writes.first + writes.count, count: largeKeyCount / 10, keys: largeKeyCount }
@@ -273,7 +275,7 @@ async function startEmpty(persistShared: string | false = directory): Promise<Pr
   return child
 }
 
-/** Leaves the directory as a crash after these writes would. */
+/** Makes the writes in an empty directory and kills the writer, leaving the directory as a crash would. */
 async function writeAndCrash(writes: WriteRange): Promise<void> {
   const writer = await startEmpty()
   await writer.call('write', writes)
@@ -308,7 +310,7 @@ async function restartRedis(client: Process, writes: WriteRange): Promise<number
 }
 
 function kill(victim: Process | Server): Promise<void> {
-  // A killed process writes no CPU profile.
+  // When profiling, let the process exit normally, because a killed process writes no CPU profile.
   if (!childFlags.includes('--cpu-prof')) victim.signal('SIGKILL')
   return victim.end()
 }

@@ -181,8 +181,8 @@ for (let round = 0; round <= repetitions; round++) {
 if (args.runsPart('idle')) await Promise.all(systems.map(measureIdle))
 await endAll(systems.flatMap(({ producer, worker }) => [producer, worker]))
 
-// The alternatives recover slowly and are idle in the meantime, so they all wait concurrently with this library's
-// rounds.
+// The alternatives take a long time to recover a killed worker's job, and are idle in the meantime. Measure them all
+// concurrently, while this library's rounds run.
 const recovering = args.runsPart('recovery') ? names : []
 const kills = []
 for (const name of recovering) if (name !== 'ours') kills.push(await prepareRecovery(name))

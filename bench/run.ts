@@ -1,10 +1,10 @@
 /**
- * Measures the rows of bench/RESULTS.md against their alternatives. After each measurement, it updates that page,
- * bench/results.json and the figures in README.md. Nothing else should be running on the machine.
+ * Runs the benchmarks in bench/RESULTS.md against their alternatives. After each measurement, it updates that page,
+ * bench/results.json and the benchmark table in README.md. Nothing else should be running on the machine.
  *
  * ```
  * npm run bench                    runs all rows, in about 20 minutes
- * npm run bench -- events locks    reruns these rows, and keeps the figures of the others
+ * npm run bench -- events locks    reruns these rows, and keeps the results of the others
  * npm run bench -- --pages         only regenerates the pages, after a change to their text
  * npm run bench -- --quick         tests the benchmarks at a small size, and writes to a temporary directory
  * ```

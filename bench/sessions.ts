@@ -35,7 +35,7 @@ interface Visitor {
 async function visit(port: number, route: Route, visitor: Visitor): Promise<void> {
   const options = { host: '127.0.0.1', port, path: `/${route}`, agent, headers: { cookie: visitor.cookie } }
   const response = await new Promise<IncomingMessage>((resolve, reject) => get(options, resolve).on('error', reject))
-  // express-session holds back the last byte until the store has responded.
+  // Read the whole body, because express-session holds back its last byte until the session store has responded.
   const body = await text(response)
   visitor.cookie ||= response.headers['set-cookie']?.[0]?.split(';')[0] ?? ''
   if (route === 'write') visitor.writes++
@@ -49,7 +49,8 @@ async function startContender(
   const child = await spawnChild<SessionsCommands>('sessions')
   const port = await child.call('listen', system, await server.createDatabase())
   const waiting = Array.from({ length: visitorCount }, (): Visitor => ({ cookie: '', writes: 0 }))
-  // Each visitor only has one request in flight, because otherwise the later of two saves would overwrite the other.
+  // Give each visitor only one request at a time, because with two concurrent requests, one session save would
+  // overwrite the other.
   const visitNext = async (route: Route): Promise<void> => {
     const visitor = waiting.shift()!
     await visit(port, route, visitor).finally(() => waiting.push(visitor))

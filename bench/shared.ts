@@ -1,7 +1,7 @@
 /**
  * Measures how long a shared map entry takes to propagate from one of 60 processes to all the others. For comparison,
- * the same processes write to a Redis hash and publish a notification. The other parts compare map entries with
- * per-peer keys in terms of initial sync time, memory and traffic.
+ * the same processes write to a Redis hash and publish a notification. The `join` and `cost` scenarios compare map
+ * entries with per-peer keys in terms of initial sync time, memory and traffic.
  *
  * ```
  * node --import tsx bench/shared.ts [--rivals] [spread join cost]

@@ -1,7 +1,7 @@
 /**
  * Measures how long 8, 32 and 60 peers take to discover each other, and to receive a value that the first peer sets.
- * The `new` parts start a new cluster for each round. The `warm` parts reuse one cluster, after warming it up with
- * 2,000 values. In `apart-8`, each peer has its own process, as each Serf agent does.
+ * The `new` scenarios start a new cluster for each round. The `warm` scenarios reuse one cluster, after warming it up
+ * with 2,000 values. In `apart-8`, each peer has its own process, as each Serf agent does.
  *
  * ```
  * node --import tsx bench/spread.ts [--rivals] [new-8 new-32 new-60 warm-8 warm-32 apart-8]
@@ -25,8 +25,8 @@ const setsPerRound = args.quick ? 2 : 6
 const warmUpSets = args.quick ? 100 : 2_000
 const joinTimeoutMs = 30_000
 /**
- * Timeout for one value, after which it is treated as the slowest. Serf's gossip sometimes misses an agent, which then
- * has to wait for a full state exchange.
+ * Timeout for one value to reach all members, after which its latency is recorded as infinite. This is needed because
+ * Serf's gossip sometimes misses an agent, which then has to wait for a full state exchange.
  */
 const valueTimeoutMs = 2_000
 

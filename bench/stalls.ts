@@ -1,8 +1,8 @@
 /**
  * Measures the longest event loop stall while peers hold, receive and drop large amounts of state (see
- * `lib/stall-monitor.ts`). Each case has a writer and two readers, one of them with listeners, and its figure is the
- * longest stall of the three. All peers keep a snapshot, and each repetition uses new processes. Set
- * `STALLS=map:500000` to select one kind and size.
+ * `lib/stall-monitor.ts`). Each case has a writer and two readers, one of them with listeners, and its result is the
+ * longest stall of the three. All peers use the `snapshot` option, and each repetition uses new processes. Set
+ * `STALLS=map:500000` to select one kind of state and one size.
  *
  * ```
  * node --import tsx bench/stalls.ts [--repetitions N] [--quick] [--json]
@@ -22,7 +22,10 @@ type Measure = (name: string, run: () => Promise<unknown>) => Promise<void>
 
 const args = readArguments()
 const lifetimeMs = 3_600_000
-/** `tombstoneMs` is longer than a log keeps a tombstone, and `deletionMs` is longer than a table keeps a deletion. */
+/**
+ * How far to advance the clocks so that tombstones are collected: `tombstoneMs` for those of per-peer keys, and
+ * `deletionMs` for those of shared maps.
+ */
 const tombstoneMs = 61_000
 const deletionMs = 25 * 3_600_000
 
@@ -145,7 +148,10 @@ const kinds = [
 const dir = mkdtempSync(join(tmpdir(), 'stalls-'))
 process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
 
-/** For each case name, the longest stall of each role in each repetition. */
+/**
+ * For each case name, a list with one item per repetition, which maps each peer's role (writer or reader) to its
+ * longest stall.
+ */
 type StallsByCase = Map<string, Map<string, number>[]>
 
 async function measureKind({ stateKind, what, cases }: (typeof kinds)[number], count: number, stalls: StallsByCase) {

@@ -1,7 +1,8 @@
 /**
  * Compares this library's store with `@keyv/postgres` and Redis, using one process, 2,000 keys, and 100-byte values
- * with a TTL. The private PostgreSQL server syncs every commit to disk. In the `keyv` part, this library's store is
- * also accessed through Keyv, and a concurrency of 4 is measured too. The `counts` part adds increments, on PostgreSQL.
+ * with a TTL. The private PostgreSQL server syncs every commit to disk. In the `keyv` scenario, this library's store is
+ * also accessed through Keyv, and a concurrency of 4 is measured too. The `counts` scenario also measures increments,
+ * on PostgreSQL.
  *
  * ```
  * node --import tsx bench/stores.ts [--rivals] [postgres keyv folder counts]

@@ -42,7 +42,7 @@ class SubpathRouter extends ModuleRouter {
       const isNamed = !child.kindOf(ReflectionKind.SomeSignature | ReflectionKind.TypeLiteral)
       let anchor = isNamed ? childAnchor(prefix, child.name) : prefix
       if (isNamed && this.anchors.has(child) && !child.isTypeParameter()) {
-        // Names can differ only in case, as `pubsub` and `PubSub` do.
+        // Make the anchor unique, because names can differ only in case, as `pubsub` and `PubSub` do.
         while (used.has(anchor)) anchor += '_'
         used.add(anchor)
         this.anchors.set(child, anchor)

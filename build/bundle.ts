@@ -1,6 +1,6 @@
 /**
- * Bundles the package's JavaScript into one file per entry point and program, with shared code in `dist/lib/common`. A
- * few files load much faster than about four hundred.
+ * Bundles the package's JavaScript into one file per entry point and per thread or process script, with shared code in
+ * `dist/lib/common`. A few files load much faster than about four hundred separate modules.
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -57,8 +57,8 @@ const bundle = await rolldown({
   logLevel: 'warn',
 })
 /**
- * The modules that queue threads share with a peer. They get their own chunk, because otherwise a thread would load the
- * whole peer chunk to use one of them.
+ * Matches the modules that both a queue's worker thread and a peer use. They get their own chunk, because otherwise the
+ * thread would load the whole peer chunk to use one of them.
  */
 const queueThreadModules = new RegExp(
   String.raw`[\\/](${[
@@ -75,7 +75,8 @@ const { output } = await bundle.write({
   dir: dist,
   format: 'es',
   entryFileNames: '[name].js',
-  // Keep chunks at the same depth as `lib/common/packaged.ts`, which locates the programs by relative path.
+  // Keep chunks at the same depth as `lib/common/packaged.ts`, which locates the thread and process scripts by relative
+  // path.
   chunkFileNames: 'lib/common/[name].js',
   comments: false,
   sourcemap: true,

@@ -5,9 +5,9 @@ export const programs = ['lib/queue/thread/main.ts', 'lib/cli/demo/peer.ts', 'si
 
 /**
  * Development dependencies that the build inlines into the package. As regular dependencies, msgpackr would add an
- * install script, `debug` would break in users' ES module bundles, and the character width table is only needed by
- * `top`. Everything else is a regular dependency, which audits can see. `inlinedDependencies` in package.json lists
- * each inlined package.
+ * install script, and `debug` would break in users' ES module bundles. `get-east-asian-width` is only needed by the
+ * `top` CLI command. Everything else is a regular dependency, so that security audits can see it. `inlinedDependencies`
+ * in package.json lists each inlined package.
  */
 export const inlinedDevDependencies = ['debug', 'get-east-asian-width', 'msgpackr']
 

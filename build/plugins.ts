@@ -33,7 +33,7 @@ export const dependenciesPlugin: Plugin = {
   name: 'packages',
   resolveId(name, from, { kind }) {
     if (from?.startsWith('\0') || name === '#packages') return { id: name, external: true }
-    // This is an optional dependency of `debug`, which falls back to six colors without it.
+    // `supports-color` is an optional dependency of `debug`, which falls back to six colors without it.
     if (name === 'supports-color') return '\0absent'
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
     const [variable] = Object.entries(loadedWithRequire).find(([, each]) => each === name) ?? []
@@ -53,8 +53,8 @@ export const dependenciesPlugin: Plugin = {
 }
 
 /**
- * Moves all uses of `import.meta` into `#packages`. Jest converts the package to CommonJS for projects that use
- * `require`, and it can't convert that syntax.
+ * Transform options that move all uses of `import.meta` into the generated `#packages` module. Jest converts the
+ * package to CommonJS for projects that use `require`, and it can't convert `import.meta`.
  */
 export const withoutImportMeta = {
   define: { 'import.meta.url': 'packagesUrl', 'import.meta.resolve': 'resolveImport' },
@@ -62,11 +62,12 @@ export const withoutImportMeta = {
 } satisfies InputOptions['transform']
 
 /**
- * Writes the files that `#packages` maps to in package.json: one for Node.js, one for Jest's CommonJS, and one for
- * bundlers.
+ * Writes the three modules that the `#packages` import maps to in package.json: one for Node.js, one for Jest's
+ * CommonJS, and one for bundlers.
  *
- * The generated `programs` function is never called. It lets file-tracing tools, such as Next.js, find the programs and
- * their drivers. It is hidden from bundlers, which would require every optional driver to be installed.
+ * The Node.js module has a `programs` function that is never called. It lets file-tracing tools, such as Next.js, find
+ * the scripts that run in their own thread or process, along with the database drivers that they load. The module for
+ * bundlers omits it, because they would require every optional driver to be installed.
  */
 export function writePackagesModules(dist: string): void {
   const names = Object.entries(loadedWithRequire)

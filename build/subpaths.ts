@@ -22,9 +22,9 @@ export const subpaths = Object.entries(manifest.exports).flatMap(([key, target])
 })
 
 /**
- * The `typesVersions` field of package.json, for `moduleResolution: node10`, which ignores `exports` and looks up the
- * root as `index`. With a `types` field instead, publint would reject the CommonJS declarations that declarations.ts
- * deliberately creates.
+ * The `typesVersions` field of package.json. It is needed for `moduleResolution: node10`, which ignores `exports` and
+ * looks up the root entry point as `index`. A `types` field can't be used instead, because publint would then reject
+ * the CommonJS declarations that declarations.ts deliberately creates.
  */
 export const typesVersions = {
   '*': Object.fromEntries(subpaths.map(({ key, types }) => [key.slice('./'.length) || 'index', [types.require]])),

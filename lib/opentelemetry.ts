@@ -49,7 +49,7 @@ export function startHandlerSpan(message: ServeMessage): CallSpan | undefined {
   const { CONSUMER, SERVER } = api.SpanKind
   const kind = expectsResult(message) ? SERVER : CONSUMER
   const remote = parseRemoteContext(api, message.trace)
-  // Never use the active context, because it belongs to another call.
+  // Start from the root context rather than the active one, which belongs to another call.
   const parent = remote === undefined ? api.ROOT_CONTEXT : api.trace.setSpanContext(api.ROOT_CONTEXT, remote)
   const links = message.kind === 'enqueue' && remote !== undefined ? [{ context: remote }] : []
   const attributes = spanAttributes(message, 'process')
@@ -106,7 +106,10 @@ function spanAttributes(message: CallMessage | ServeMessage, operation: 'send' |
   }
 }
 
-/** Sets the status code under two names. The conventions have replaced the second, but earlier releases used it. */
+/**
+ * Returns the status code under two attribute names. OpenTelemetry's conventions have replaced
+ * `rpc.response.status_code`, but earlier releases of this library used it.
+ */
 function statusAttributes(code: string): OpenTelemetry.Attributes {
   return { 'rpc.status_code': code, 'rpc.response.status_code': code }
 }

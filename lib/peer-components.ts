@@ -51,7 +51,7 @@ const channel = {
   linkDown: channels['telepathine:link:down'],
 }
 
-/** The components of one peer. */
+/** Owns the internal components of one peer, and implements its startup and shutdown steps. */
 export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   readonly settings: Settings
   readonly clock: Clock
@@ -75,7 +75,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   readonly seedRejections: SeedRejections
   /** The user's server that shares the port, if the `server` option is set. */
   readonly #server: UserServer | undefined
-  /** This incarnation's HTTP server, if the `http` option is set. */
+  /** The server for the HTTP API, if the `http` option is set. Each start creates a new one. */
   #http: HTTPService | undefined
   #unsubscribeReports: (() => void) | undefined
   /** Whether the peer has started successfully and hasn't closed since. */
@@ -162,7 +162,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
     if (this.#server !== undefined) this.shutdownRegistry.add(this.#server.shutdownHooks(this.peerPort))
   }
 
-  /** The peer's name. With port 0 or `auto`, it changes on the first start. */
+  /** The peer's name, `host:port`. With port 0 or `address: 'auto'`, it isn't final until the first start. */
   get name(): string {
     return this.#name
   }
@@ -171,7 +171,11 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
     return this.#port
   }
 
-  /** Validates a write's key or event name. @throws TelepathineError `ERR_STOPPED`, `ERR_KEY` */
+  /**
+   * Checks that the peer accepts writes, and that `name` is a valid key or event name.
+   *
+   * @throws TelepathineError `ERR_STOPPED`, `ERR_KEY`
+   */
   checkWriteName(name: unknown, what: string): void {
     this.lifecycle.checkWritable()
     if (typeof name === 'string' && name.length > 0) return
@@ -237,7 +241,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
     const { gossip, host } = this
     this.peerPort.startCancelled()
     const hasEvents = this.earlyEvents.names.some((name) => !gossip.lastWrites.isLayerKey(name))
-    // If an incarnation is still leaving, it hands off the writes or reports them itself.
+    // If the previous incarnation is still shutting down, that shutdown delivers the writes or reports them as lost.
     const hasWrites = !this.#hasRun && gossip.view.hasUnsharedWrites
     // Warn now, because at the end of shutdown `process.exit()` could run before Node.js prints the warning.
     if ((hasEvents || hasWrites) && host.mayFindPeers(this.#name)) reportCancelledStart(this.#name, this.reporter)
@@ -258,7 +262,8 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   }
 
   stopComponents(): void {
-    // Release buffered calls so that they are rejected and their callers can try another worker.
+    // Deliver the calls that were buffered during the initial sync. They are then rejected, so their callers can try
+    // another worker.
     this.host.frames.close()
     this.peerPort.stopping()
     this.timers.stop()
@@ -266,7 +271,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   }
 
   async close(shutdown: PeerShutdown | undefined): Promise<void> {
-    // HTTP requests are rejected until the port is closed.
+    // Close the HTTP API first. It rejects new requests from now until the port is closed.
     await this.#http?.close()
     const { areAllSaved } = this.gossip.lastWrites
     const unconfirmed = await this.host.stop(shutdown?.timeoutMs ?? 0, this.#name, () => {
@@ -327,7 +332,8 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
 
   #addDiagnosis(transport: Transport): void {
     const { gossip, clock, peerPort, settings } = this
-    // In virtual time, diagnosis runs only with a logger or HTTP, so that it doesn't affect other simulations.
+    // A simulated peer runs diagnostic checks only if it has a logger or HTTP, so that the checks don't affect other
+    // simulations.
     if (!peerPort.isReal && !settings.http && !settings.logger) return
     const diagnosis = new Diagnosis({
       view: gossip.view,

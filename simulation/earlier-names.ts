@@ -14,7 +14,7 @@ type Method = (...args: unknown[]) => unknown
 /** A `Gossip` instance from an earlier release. */
 type LegacyGossip = Readonly<Record<'join' | 'say' | 'drain' | 'nextWake', Method> & { takeEffects?: Method }>
 
-/** Adapts any release's class to the names that this release uses. */
+/** Adapts any release's `Gossip` class to the member names that this release uses. */
 export function withCurrentNames(Machine: typeof Gossip): typeof Gossip {
   if (Object.hasOwn(new Machine(defaultConfig, seededRandom(0)), 'view')) return Machine
   const flat = Machine.prototype as unknown as LegacyGossip
@@ -34,7 +34,7 @@ export function withCurrentNames(Machine: typeof Gossip): typeof Gossip {
   return Mapped
 }
 
-/** Adapts this release's class to the names that earlier simulators use. */
+/** Adapts this release's `Gossip` class to the member names that earlier releases' simulators use. */
 export function withEarlierNames(Machine: typeof Gossip): typeof Gossip {
   return class extends Machine {
     readonly drain = this.takeEffects.bind(this)

@@ -21,7 +21,10 @@ interface Sent {
   readonly bytes: Buffer
 }
 
-/** Matches a peer with the default options, which stores a timestamp with each value. */
+/**
+ * The gossip configuration of a peer with default options. The value size limit leaves room for the timestamp that is
+ * stored with each value.
+ */
 const config = { ...defaultConfig, maxValueBytes: defaultConfig.maxValueBytes + stampBytes }
 
 /** Two peers that connect to each other, with methods that capture their messages. */

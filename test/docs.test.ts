@@ -108,7 +108,10 @@ t.test('the reference lists the members, events, options and error codes of the 
   const membersOf = (prototype: object) => Object.getOwnPropertyNames(prototype).filter((name) => !aside.has(name))
 
   const section = (title: string): string => text.split(/^## /m).find((part) => part.startsWith(`${title}\n`)) ?? ''
-  /** Returns the names that start a code span in the first table column. A mention in prose isn't documentation. */
+  /**
+   * Returns the API names in the first column of a section's tables. A name that is only mentioned in prose isn't
+   * considered documented.
+   */
   const entries = (title: string): string[] =>
     captured(section(title), /^\| (.*?) \|/gm).flatMap((cell) => captured(cell, /`(\w+(?::\w+)*)[^`]*`/g))
   const inCode = (title: string): string[] =>
@@ -159,8 +162,8 @@ function commandsOf(path: string): string[] {
 }
 
 /**
- * Whether a command would break in interactive zsh, which doesn't support comments, fails on a glob without matches,
- * and expands `!` and a leading `=`.
+ * Whether a command would break if pasted into interactive zsh. That shell doesn't support comments, fails on a glob
+ * without matches, and expands `!` and a leading `=`.
  */
 function tripsZsh(command: string): boolean {
   const bare = command.replaceAll(/'[^']*'|"[^"!]*"/g, "''")

@@ -100,8 +100,8 @@ t.test('the shared memory example of the original README runs unchanged', async 
   const { code, first } = await original('p2p', 8)
   const script = new Script(t, await scriptFile(t, code))
   const writer = `127.0.0.1:${first + 1}`
-  // Each peer is seeded with the next port, and nothing listens on the last one, so only four peers are connected to
-  // the writer.
+  // Only four peers connect to the writer, because each peer's seed is the next port, and nothing listens on the last
+  // one.
   const wanted = [2, 3, 4, 5]
     .map((i) => `127.0.0.1:${first + i}`)
     .flatMap((peer) => [
@@ -406,7 +406,7 @@ interface Cache {
 }
 type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => unknown, options?: object) => Cache
 
-/** The imports needed by the examples that use entities. */
+/** The imports that `copied` must provide as globals for the examples that use entities. */
 const imports = { defineEntity, Entities, createHash, randomUUID }
 
 t.test('the cache example keeps a value for its TTL, and invalidates it by key or by tag', async (t) => {
@@ -415,7 +415,7 @@ t.test('the cache example keeps a value for its TTL, and invalidates it by key o
   const createCache = copied<CreateCache>('cache.js', 'createCache', { ...imports, Date: { now: () => now } })
   const cache = createCache(work, 'cache', () => ++computed, { lifetimeMS: 30 * 86_400_000 })
   t.equal(await cache.get('a', ['x', 'y']), 1)
-  await new Promise((resolve) => setTimeout(resolve, 2)) // Let an overflowed timer fire.
+  await new Promise((resolve) => setTimeout(resolve, 2)) // Lets a timer fire if its delay overflowed.
   t.equal(await cache.get('a', ['y', 'x']), 1)
   t.equal(await cache.get('x', ['x']), 2, 'a key is no tag')
   await cache.drop({ tag: 'y' })
@@ -426,7 +426,10 @@ t.test('the cache example keeps a value for its TTL, and invalidates it by key o
   t.equal(await cache.get('a', ['x', 'y']), 5)
 })
 
-/** Runs an example on simulated peers. `Date.now()` is frozen, so state is only removed when an entity is idle. */
+/**
+ * Extracts the function `name` from an example, and runs it on simulated peers. `Date.now()` is frozen, so the
+ * example's state never expires, and is removed only when its entity becomes idle.
+ */
 async function simulated<T>(file: string, name: string, use: (recipe: never, work: Dispatcher) => T) {
   const recipe = copied<never>(file, name, { ...imports, Date: { now: () => 0 } })
   const cluster = await Cluster.of(counter, { peers: 2, hasQueue: false })

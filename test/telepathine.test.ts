@@ -106,7 +106,10 @@ t.test('setting, expiring and deleting a key fire the right events and arguments
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   const expiresAt = world.clock.wall() + 200
-  /** Allows for latency: an expiry is sent as the remaining TTL, so the receiver's time may be slightly later. */
+  /**
+   * Rounds a time within 5 ms of `expiresAt` to that value. An expiry is sent as the remaining TTL, so latency makes it
+   * slightly later on the receiver.
+   */
   const onTime = (at: unknown): unknown => (Math.abs(Number(at) - expiresAt) <= 5 ? expiresAt : at)
   b.on('set', function (...args) {
     heard.push([this === b && this.event, ...args.map(onTime)])

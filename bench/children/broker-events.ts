@@ -6,14 +6,16 @@ import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
 import type { ReceiveStats } from './events.js'
 
-/** A connection to the server. `flushed` resolves when the server has received all events. */
+/**
+ * A connection to the Redis or NATS server. `flush` resolves when the server has received all events published so far.
+ */
 interface EventClient {
   publish(text: string): void
   flush(): Promise<unknown>
   subscribe(onEvent: (text: string) => void): Promise<void>
 }
 
-/** Number of events published between flushes, which keep them from piling up. */
+/** Number of events to publish before waiting for the server to receive them, so that unsent events don't pile up. */
 const eventsPerFlush = 2_000
 
 let client: EventClient
@@ -72,7 +74,7 @@ const commands = {
     for (let n = 0; n < count; n++) {
       client.publish(payload(n))
       if (n % eventsPerFlush !== eventsPerFlush - 1) continue
-      // Keep one window in flight, so that the publisher and the server work concurrently.
+      // Wait for the previous batch rather than this one, so that the publisher and the server work concurrently.
       const flushed = client.flush()
       await previous
       previous = flushed

@@ -53,7 +53,7 @@ const commands = {
   steady: (perSecond: number, seconds: number, options: CallOptions): Promise<LoadResult> =>
     steady((n) => work.request('echo', payload(n), options), perSecond, seconds),
 
-  /** Measures the round trip of a payload of size `bytes`, and the latency of small calls made in the meantime. */
+  /** Measures the round-trip time of a payload of size `bytes`, and the latency of small calls made in the meantime. */
   async large(bytes: number, perSecond: number): Promise<{ ms: number; p99: number; max: number; isSame: boolean }> {
     const value = randomBytes(bytes)
     const small: number[] = []
@@ -76,7 +76,7 @@ const commands = {
     return { ms, p99: quantile(small, 0.99), max: small.at(-1) ?? NaN, isSame: Buffer.compare(back, value) === 0 }
   },
 
-  /** Returns the memory per call with `count` pending calls. */
+  /** Starts `count` calls that stay pending, and returns the memory used per call, in bytes. */
   async memory(count: number): Promise<number> {
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void

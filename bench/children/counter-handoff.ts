@@ -39,7 +39,10 @@ const commands = {
     }
   },
 
-  /** Keeps adding to random counters. It catches up after a stall, so that a slower peer doesn't get less traffic. */
+  /**
+   * Keeps adding to random counters at a fixed rate. Additions that were missed during a stall are made up for, so that
+   * a slower peer doesn't get less traffic.
+   */
   startTraffic(count: number, perSecond: number): void {
     const started = now()
     let done = 0

@@ -11,7 +11,7 @@ export type WriteKind = 'event' | 'key' | 'entry'
 const burstSize = 500
 const distinctKeyCount = 2_000
 const callConcurrency = 64
-/** The number of payloads is prime, so that every write changes the value of its key. */
+/** Precomputed values to write. Their count is prime, so that a key never gets the same value twice in a row. */
 const payloads = Array.from({ length: 997 }, (_, n) => Buffer.from(payload(n)).toString())
 const payloadFor = (n: number): string => payloads[n % payloads.length] as string
 

@@ -22,7 +22,10 @@ interface StartOptions {
   serial: number
   port: number
   seeds: string[]
-  /** The directory that contains the journal, the queue and the `persistShared` directories. */
+  /**
+   * The soak test's directory, which contains its journal of observations, the queue and the `persistShared`
+   * directories.
+   */
   runDir: string
   directory: string | undefined
 }
@@ -31,7 +34,7 @@ let peer: Telepathine
 let work: Dispatcher
 let queue: Queue
 let record: (observation: Observation) => void
-/** In-flight calls and enqueues, which a graceful shutdown waits for first. */
+/** In-flight calls and enqueues. The `stop` command waits for them before it shuts down the peer. */
 const pending = new Set<Promise<unknown>>()
 
 async function handle({ text, failures }: Task, attempt: number): Promise<{ text: string; attempt: number }> {
@@ -140,7 +143,7 @@ const commands = {
     }
   },
 
-  /** Shuts down gracefully, in the same event loop iteration as the final operations. */
+  /** Runs the final operations, and starts a graceful shutdown in the same event loop iteration. */
   async stop(operations: Operation[]): Promise<void> {
     await Promise.allSettled(pending)
     commands.run(operations)

@@ -18,7 +18,10 @@ const CounterEntity = defineEntity('counter', {
   idleMS: 600_000,
   methods: {
     add: (counter) => ++counter.state.n,
-    /** Reads the state, with the same payload size as the plain `request` echo. */
+    /**
+     * Reads the state without changing it. It echoes `text`, so that its payload is as large as that of the plain call
+     * that it is compared with.
+     */
     read: (counter, text: string) => (counter.state.n > 0 ? text : undefined),
     where: (): string => peer.name,
   },
@@ -37,7 +40,7 @@ const callers = {
   change: (n: number, keys: number) => counters.get(counterKey(n % keys)).add(),
 }
 
-/** A kind of call. */
+/** The kind of call to benchmark: a plain request, an entity read, or an entity state change. */
 export type CallKind = keyof typeof callers
 
 /** Counts requests to the queue engine, except for those that a host makes periodically. */
@@ -78,7 +81,7 @@ const commands = {
 
   hosts: (): number => getDispatcherInternals(work).router.registry.endpoints(getServiceNames('counter').hosts).length,
 
-  /** Opens the entities by making an initial change to each. */
+  /** Activates the given number of entities by making an initial change to each. */
   create: async (keys: number): Promise<void> => void (await mapConcurrently(keys, (n) => callers.change(n, keys))),
 
   owners: (keys: number): Promise<string[]> => mapConcurrently(keys, (n) => counters.get(counterKey(n)).where()),

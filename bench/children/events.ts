@@ -54,7 +54,10 @@ const commands = {
     return { startedAt, waits }
   },
 
-  /** Buffers all events until the next exchange. Unbuffered, the original library starts an exchange for each event. */
+  /**
+   * Publishes events in buffered mode, so that they are all sent with the next gossip exchange. Otherwise, the original
+   * library (telepathine 0.3.3) would start an exchange for each event.
+   */
   sayBuffered(count: number): { startedAt: number } {
     const startedAt = now()
     for (let n = 0; n < count; n++) peer.say('tick', payload(n), 20_000, true)
@@ -87,8 +90,9 @@ const commands = {
 }
 
 /**
- * Statistics about the events that a subscriber has received. Any event that doesn't have the next expected number is
- * treated as out of order, including after a loss. `cpuMs` is the CPU time that the process has used so far.
+ * Statistics about the events that a subscriber has received. An event is counted as out of order if its sequence
+ * number isn't the next expected one, which also happens after a lost event. `cpuMs` is the CPU time that the process
+ * has used so far.
  */
 export interface ReceiveStats {
   count: number

@@ -1,4 +1,7 @@
-/** Runs one case of `growth.ts` at one size. Each command returns this process's CPU time, in milliseconds. */
+/**
+ * Runs one of the benchmarks in `bench/growth.ts` at one size. Each command returns the CPU time per operation, in
+ * milliseconds.
+ */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { serve } from '../lib/serve.js'
@@ -15,8 +18,9 @@ async function measureCpuMs(act: () => Promise<unknown>): Promise<number> {
 }
 
 /**
- * Measures several rounds, after an extra round to warm up the JIT. Each result is the mean of `steps` steps, because
- * at any size, the first few dozen runs of a short step cost up to ten times as much as later ones.
+ * Returns the mean CPU time of `act` in each round, after an extra round to warm up the JIT. A round calls `act`
+ * `steps` times, because the first few dozen calls of a short operation cost up to ten times as much as later ones,
+ * regardless of the data size.
  */
 async function measureRounds(rounds: number, steps: number, act: (at: number) => Promise<unknown>): Promise<number[]> {
   const results: number[] = []

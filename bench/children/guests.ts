@@ -1,4 +1,7 @@
-/** A process of `endurance/guests.ts`. It runs either the long-lived peer or the short-lived guest peers. */
+/**
+ * A child process of `endurance/guests.ts`, which tests membership churn. It runs either the one long-lived peer, or
+ * the short-lived peers that join and leave.
+ */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
@@ -10,7 +13,7 @@ interface Member {
   readonly work: Dispatcher
 }
 
-/** Maximum number of guest peers running at a time. */
+/** Maximum number of short-lived peers running at a time. */
 const maxShortLivedPeers = 4
 const ttlMs = 30_000
 const maxSharedBytes = 4 * 2 ** 20
@@ -31,7 +34,10 @@ async function join(seeds: string[], forgetAfterMS: number, http: boolean): Prom
   return { peer, work }
 }
 
-/** Uses each kind of state once. The call is allowed to fail, because its worker may be shutting down. */
+/**
+ * Uses each feature once: keys, events, maps, presence and calls. The call is allowed to fail, because its worker may
+ * be shutting down. Returns a function that removes the presence entry.
+ */
 async function use({ peer, work }: Member, user: string): Promise<() => void> {
   const text = payload(++serial)
   peer.set('load', text)
@@ -48,7 +54,7 @@ const commands = {
     return (await join([], forgetAfterMS, true)).peer.name
   },
 
-  /** Starts a new peer under a new name, and stops the oldest. */
+  /** Starts a short-lived peer with a new name, and stops the oldest one if there are too many. */
   async replace(seed: string, forgetAfterMS: number): Promise<void> {
     await use(await join([seed], forgetAfterMS, false), `user-${process.pid}-${serial}`)
     const oldest = members.length > maxShortLivedPeers ? members.shift() : undefined

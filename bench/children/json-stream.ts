@@ -11,12 +11,18 @@ import { loadEntries, toJsonLine } from '../lib/entries.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
-/** The process has its own network namespace, so every port is free. */
+/** A fixed port is safe, because the process has its own network namespace. */
 const port = 9_000
 const lengthBytes = 4
-/** An initial sync sends each batch as one chunk, so its chunks are usually well below the 64 KiB limit. */
+/**
+ * The chunk size that a peer typically uses. An initial sync sends each batch as one chunk, so chunks are usually well
+ * below the 64 KiB limit.
+ */
 const chunkBytes = thresholds.transferBatchBytes
-/** The same settings as in lib/net/tcp/compression.ts. Using that code would hide its overhead from the comparison. */
+/**
+ * The same Brotli settings as in lib/net/tcp/compression.ts. That module isn't reused here, because its overhead would
+ * then appear on both sides of the comparison.
+ */
 const params = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 16 }
 const received: Buffer[] = []
 

@@ -43,14 +43,14 @@ const commands = {
       })
     })
     const elapsed = watch()
-    // The original library has an extra key for its heartbeat.
+    // Filter by prefix, because the original library (telepathine 0.3.3) has an extra key for its heartbeat.
     const known = peer.getRemoteKeys(owner).filter((key) => key.startsWith('key:')).length
     if (known !== count) throw new Error(`${known} of ${count} keys`)
     if (peer.getRemote(owner, keyName(7)) !== payload(7)) throw new Error('a value is wrong')
     return elapsed
   },
 
-  /** The Redis equivalent of `fill`. */
+  /** Sets `count` keys in Redis. Like `fill`, it returns the time taken and the memory used. */
   async fillRedis(port: number, pid: number, count: number): Promise<FillResult> {
     const redis = await connectRedis(port)
     const [before, residentBefore] = [await redisUsedMemory(redis), readProcessUsage(pid).privateBytes]
@@ -73,7 +73,7 @@ const commands = {
 
   /** Reads all keys of the Redis hash. Returns the duration, including the time to connect. */
   async joinRedis(port: number, count: number): Promise<Elapsed> {
-    // Load the package first, because a peer's time doesn't include loading either.
+    // Load ioredis before timing starts, because the time measured for a peer doesn't include loading either.
     requireAlternative('ioredis')
     const watch = stopwatch()
     const redis = await connectRedis(port)
@@ -94,7 +94,8 @@ const commands = {
     const startedAt = now()
     await setAll(peer, count)
     const elapsedMs = now() - startedAt
-    // Wait, because the original library has a pending timer with a closure for each key.
+    // Wait before measuring memory, because the original library (telepathine 0.3.3) has a pending timer with a closure
+    // for each key.
     await new Promise((resolve) => setTimeout(resolve, 2_000))
     collect()
     collect()

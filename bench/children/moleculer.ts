@@ -44,7 +44,10 @@ const commands = {
 
   waitForEcho: () => brokers[0]?.waitForServices(['bench']),
 
-  /** Returns the smallest number of other nodes known to any node in this process, and the time of the last change. */
+  /**
+   * Returns how many other nodes the least-informed node in this process knows, and the time of the last membership
+   * change.
+   */
   known: () => ({
     fewest: Math.min(...brokers.map((broker) => broker.registry.getNodeList({ onlyAvailable: true }).length - 1)),
     lastChange,

@@ -1,4 +1,7 @@
-/** One end of a low-bandwidth link: the writers, the returning peer, or either end of a raw TCP stream. */
+/**
+ * One end of a low-bandwidth link. It runs the peers that write keys, the peer that reconnects and catches up, or
+ * either end of a raw TCP stream.
+ */
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { Telepathine } from '../../lib/index.js'
@@ -6,14 +9,14 @@ import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { now, until } from '../lib/time.js'
 
-/** The process has its own network namespace, so every port is free. */
+/** Fixed ports are safe, because the process has its own network namespace. */
 const firstPort = 9_000
 const settleTimeoutMs = 60_000
 const valueFor = (n: number): string => payload(n).repeat(10)
 const peers: Telepathine[] = []
 let arrival: Promise<CatchUpTimes>
 
-/** When the returning peer first saw a writer again, and when it received the last key. */
+/** When the reconnecting peer first saw one of the writers again, and when it received the last key. */
 export interface CatchUpTimes {
   reconnectedAt: number
   completeAt: number

@@ -3,7 +3,10 @@ import { loadPeer, type BenchPeer, type PeerKind } from '../lib/peers.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
 
-/** A `peer:stop` or `peer:start` event. `at` is the index of the observer in this process. */
+/**
+ * A `peer:stop` or `peer:start` event about `peer`. `at` is the index, within this process, of the peer that emitted
+ * it.
+ */
 export interface MembershipChange {
   at: number
   peer: string
@@ -46,7 +49,10 @@ const commands = {
     return startedAt
   },
 
-  /** Returns the smallest number of live peers known to any peer in this process, and the time of the last change. */
+  /**
+   * Returns how many live peers the least-informed peer in this process knows, and the time of the last membership
+   * change.
+   */
   known(): { fewest: number; lastChange: number } {
     return { fewest: Math.min(...members.map(({ peer }) => peer.livePeers().length)), lastChange }
   },
@@ -63,7 +69,7 @@ const commands = {
 
   received: () => ({ count: received.count, last: received.last }),
 
-  /** Returns all changes since the last call. */
+  /** Returns the `peer:stop` and `peer:start` events since the last call. */
   changes(): { stops: MembershipChange[]; starts: MembershipChange[] } {
     return { stops: stops.splice(0), starts: starts.splice(0) }
   },

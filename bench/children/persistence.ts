@@ -20,7 +20,7 @@ let isPersistent = false
 let stallMonitor: StallMonitor
 
 const commands = {
-  /** Returns the time until the peer is ready, which includes loading the directory. */
+  /** Starts the peer, and returns the time until it is ready, which includes loading the directory. */
   async start(directory: string | false, seeds: string[] = []): Promise<Elapsed> {
     isPersistent = directory !== false
     const watch = stopwatch()
@@ -30,7 +30,9 @@ const commands = {
 
   joined: async () => (await peer.joined()).name,
 
-  /** Returns the time until the last write is on disk. With `delayMs`, it sleeps after every write. */
+  /**
+   * Makes the writes, and returns the time until the last one is on disk. With `delayMs`, it sleeps after every write.
+   */
   async write({ first, count, keys }: WriteRange, delayMs = 0): Promise<Elapsed> {
     const map = peer.map('bench')
     const watch = stopwatch()
@@ -54,7 +56,9 @@ const commands = {
   watchTurns: () => void (stallMonitor = new StallMonitor()),
   longestStall: () => stallMonitor.longest(),
 
-  /** Returns the time until the last response, which Redis sends before it syncs. */
+  /**
+   * Makes the writes in Redis, and returns the time until the last response, which Redis sends before it syncs to disk.
+   */
   async writeToRedis(port: number, { first, count, keys }: WriteRange): Promise<Elapsed> {
     const redis = await connectRedis(port)
     const watch = stopwatch()
@@ -64,7 +68,8 @@ const commands = {
     }
     await Promise.all(Array.from({ length: redisWritesInFlight }, writeRest))
     const elapsed = watch()
-    // Redis buffers writes while a sync is in progress, and the kill that follows would lose them.
+    // Wait for Redis to write its buffer. It buffers writes while an fsync is in progress, and the benchmark kills it
+    // next, which would lose them.
     const isWritten = async (): Promise<boolean> => /^aof_buffer_length:0\b/m.test(await redis.info('persistence'))
     await until('Redis writes its buffer', isWritten, 60_000)
     redis.disconnect()

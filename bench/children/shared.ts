@@ -10,7 +10,7 @@ import { usedBytes } from '../lib/usage.js'
 /** How a value is shared: in a shared map, or in a Redis hash with a pub/sub notification. */
 export type SharingMethod = 'map' | 'redis'
 
-/** The peer API that this library has but the original doesn't. */
+/** The peer API that this benchmark needs, including the parts that the original library (telepathine 0.3.3) lacks. */
 interface PeerWithMaps extends BenchPeer {
   readonly name: string
   joined(): Promise<unknown>

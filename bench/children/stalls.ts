@@ -9,10 +9,10 @@ import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { StallMonitor } from '../lib/stall-monitor.js'
 
-/** The kind of state that a peer holds. Rooms alternate between maps and presence lists, with one entry each. */
+/** The kind of state that a peer holds. `rooms` means many small maps and presence lists, with one entry each. */
 export type StateKind = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'
 
-/** Settings of a peer. */
+/** Options for starting the peer. With `listens`, it registers a listener for every kind of change. */
 export interface StartOptions {
   port: number
   seeds: string[]
@@ -77,7 +77,7 @@ const commands = {
     return write(first, end, (n) => void from.delete(keyName(n)))
   },
 
-  /** Whether an entry can be read. */
+  /** Whether entry number `n` is readable on this peer. */
   has(kind: StateKind, owner: string, n: number): boolean {
     if (kind === 'presence') return peer.presence('bench').get(keyName(n)).length > 0
     if (kind === 'counters') return peer.counter(keyName(n)).value > 0

@@ -11,7 +11,10 @@ interface Manifest {
   readonly inlinedDependencies: Readonly<Record<string, string>>
 }
 
-/** The paths of the probe program and of the two packages being compared. They are deleted when this process exits. */
+/**
+ * The paths of the probe (the program that runs a workload), the baseline release's build and the current source's
+ * build. They are deleted when this process exits.
+ */
 export interface Builds {
   readonly probe: string
   readonly released: string

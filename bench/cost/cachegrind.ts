@@ -11,8 +11,8 @@ export function cachegrindCommand(file: string): string[] {
 }
 
 /**
- * Saves the counts so far. Cachegrind only writes them on exit, so this spawns a nonexistent program: the forked child
- * inherits the counts and exits immediately.
+ * Saves the instruction counts so far to a file. Cachegrind only writes them when a process exits, so this spawns a
+ * nonexistent program: the forked child inherits the counts and exits immediately.
  */
 export function saveInstructionCounts(file: string, point: 'first' | 'last'): void {
   spawnSync(`${file}.missing`, { stdio: 'ignore' })

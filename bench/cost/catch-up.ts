@@ -1,6 +1,6 @@
 /**
- * Measures catching up over a low-bandwidth link. Loopback has no bandwidth limit, so each package runs this in its own
- * simulator.
+ * Measures the traffic of a peer that catches up over a low-bandwidth link. Loopback has no bandwidth limit, so each of
+ * the two versions being compared runs this in its own simulator.
  */
 import { subscribe } from 'node:diagnostics_channel'
 import type { GossipMessage } from '../../lib/diagnostics.js'
@@ -14,7 +14,9 @@ const clusterSize = 6
 const keysPerWriter = 600
 const value = 'v'.repeat(1_000)
 const linkBytesPerSecond = 250_000
-/** Long enough to form the cluster, detect the partition, or propagate the keys. */
+/**
+ * The duration of each setup phase. It is long enough to form the cluster, detect the partition, or propagate the keys.
+ */
 const phaseMs = 8_000
 /** The rate below which the link is considered idle. Heartbeats and digests stay far below it. */
 const idleBytesPerSecond = linkBytesPerSecond / 20

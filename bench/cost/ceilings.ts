@@ -2,8 +2,8 @@
 export const baselineVersion = '1.8.0'
 
 /**
- * The maximum allowed ratio of each cost to the baseline. Lower a ceiling after an improvement. Only raise one for the
- * sake of correctness, and explain why in the commit.
+ * For each workload and metric, the maximum allowed ratio of the current cost to the baseline release's. Lower a ratio
+ * after an improvement. Only raise one for the sake of correctness, and explain why in the commit.
  */
 export const maxCostRatios: Readonly<Record<string, Readonly<Record<string, number>>>> = {
   events: { instructions: 1.04 },

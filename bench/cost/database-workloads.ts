@@ -48,7 +48,8 @@ export async function polling(cluster: WorkloadCluster, url: string): Promise<Co
   const token = await work.enqueue('import', input)
   const poll = async (): Promise<void> => {
     const isDone = work.progress(token).then(() => true)
-    // The peer also queries itself about the job, and that response needs a timer to fire.
+    // Advance virtual time while waiting, because the peer also sends itself a query about the job, and that response
+    // is delivered by a timer.
     while (!(await Promise.race([isDone, database.waitUntilIdle()]))) cluster.time.step()
   }
   const { trips } = await database.measureMedians(1, async () => {
@@ -105,7 +106,8 @@ async function startProducerAndWorker(cluster: WorkloadCluster, database: Counte
   const progress = new EventEmitter()
   let left = 0
   const handler = async (): Promise<void> => {
-    // Wait for the running statement to finish, so that which statement stores the outcome doesn't depend on a race.
+    // Keep the handler running until the database is idle. Otherwise, a race would decide which SQL statement stores
+    // the job's outcome, and the counts would vary.
     await database.waitUntilIdle()
     if (--left === 0) progress.emit('done')
   }

@@ -1,6 +1,6 @@
 /**
- * Compares the cost of operations in the current source with a baseline release. Fails if any ratio exceeds its
- * ceiling.
+ * Compares the cost of operations in the current source with a baseline release. Fails if any ratio exceeds its limit
+ * in `ceilings.ts`.
  *
  * ```
  * npm run cost -- [--jobs 2] [workload]…

@@ -12,15 +12,15 @@ import type { Counts, TrafficWorkload, Workload } from './workload.js'
 import { workloads } from './workloads.js'
 
 /**
- * Ports are fixed, because peer names determine the order of the peers. The range lies between the tests' ports and the
- * ephemeral ports.
+ * The first port that workloads use. Ports are fixed because they are part of peer names, which determine the order of
+ * the peers. The range lies between the tests' ports and the ephemeral ports.
  */
 const basePort = 32_000
 const portsPerWorkload = 40
 const timeoutMs = 900_000
 /**
- * Number of seeds to average over. A single extra random draw changes which peers are chosen, but the mean of several
- * seeds varies much less.
+ * Number of random seeds to average a traffic workload over. A single extra random draw changes which peers contact
+ * each other, but the mean over several seeds varies much less.
  */
 const defaultSeedCount = 4
 
@@ -39,7 +39,10 @@ const deterministicV8Flags = [
   '--no-allocation-site-pretenuring',
 ]
 
-/** Runs a workload with both packages, on the same ports and with the same seeds. */
+/**
+ * Runs a workload with both the baseline release and the current source, on the same ports and with the same random
+ * seeds.
+ */
 export async function measure(name: string, { probe, released, present }: Builds): Promise<Measurement> {
   const workload = workloads[name] as Workload
   const lockPort = basePort + portsPerWorkload * Object.keys(workloads).indexOf(name)
@@ -77,7 +80,7 @@ function seededNode(seed: number): string[] {
 }
 
 async function run([command = '', ...args]: readonly string[]): Promise<Counts> {
-  // TELEPATHINE_CHECKS, DEBUG and NODE_OPTIONS would change the counts.
+  // Pass only `PATH`, because variables such as TELEPATHINE_CHECKS, DEBUG and NODE_OPTIONS would change the counts.
   const env = { PATH: process.env['PATH'] }
   const { stdout } = await promisify(execFile)(command, args, { env, timeout: timeoutMs })
   return JSON.parse(stdout) as Counts

@@ -1,6 +1,6 @@
 /**
- * Measures a network partition and its healing. Loopback can't be partitioned, so each package runs this in its own
- * simulator.
+ * Measures the traffic during a network partition and while the cluster recovers from it. Loopback can't be
+ * partitioned, so each of the two versions being compared runs this in its own simulator.
  */
 import { subscribe } from 'node:diagnostics_channel'
 import type { LinkDownMessage } from '../../lib/diagnostics.js'
@@ -9,7 +9,7 @@ import { checkConsistent, checkMembers, createSimulation } from './simulated.js'
 import type { Counts } from './workload.js'
 
 const clusterFormationMs = 8_000
-/** How long the partition phase and the healing phase are each measured. */
+/** How long traffic is measured during the partition, and again after it has ended. */
 const phaseMs = 10_000
 
 /**

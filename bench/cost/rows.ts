@@ -7,7 +7,10 @@ export interface Measurement {
   readonly present: readonly Counts[]
 }
 
-/** One metric of a workload, compared with its ceiling. */
+/**
+ * One metric of a workload: its cost in the baseline release and in the current source, their ratio, and the maximum
+ * allowed ratio (`ceiling`).
+ */
 export interface CostRow {
   readonly quantity: string
   readonly released: string
@@ -17,7 +20,10 @@ export interface CostRow {
   readonly passes: boolean
 }
 
-/** Compares the mean counts. A row fails if it has no ceiling or no count, so that a broken counter can't pass. */
+/**
+ * Compares the mean cost of each metric in the two versions. A metric fails if it has no limit or its count is missing
+ * or zero, so that broken instrumentation can't pass.
+ */
 export function compareCosts(measurement: Measurement, ceilings: Counts = {}): CostRow[] {
   return Object.keys({ ...ceilings, ...measurement.present[0] }).map((quantity) => {
     const valuesOf = (runs: readonly Counts[]): number[] => runs.map((counts) => counts[quantity] ?? NaN)

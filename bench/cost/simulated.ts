@@ -1,10 +1,13 @@
-/** Creates a cluster in the measured package's own simulator, for network conditions that loopback can't reproduce. */
+/**
+ * Creates a cluster in the simulator of the version being measured, for network conditions that loopback can't
+ * reproduce.
+ */
 import type { Simulation, SimulationOptions } from '../../simulation/index.js'
 import type { WorkloadCluster } from './probe/workload-cluster.js'
 
 export async function createSimulation(cluster: WorkloadCluster, options: SimulationOptions): Promise<Simulation> {
   const { Simulation } = await cluster.loadSimulation()
-  // `Math.random` is seeded by a V8 flag.
+  // The simulation is reproducible, because `Math.random` is seeded by a V8 flag.
   return new Simulation({ ...options, seed: Math.floor(Math.random() * 2 ** 31) })
 }
 

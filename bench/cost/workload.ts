@@ -16,7 +16,7 @@ export interface InstructionWorkload {
   prepare(cluster: WorkloadCluster): Promise<Round>
 }
 
-/** A workload that measures traffic or memory in virtual time, once for each of several seeds. */
+/** A workload that measures traffic or memory in virtual time, once for each of several random seeds. */
 export interface TrafficWorkload {
   readonly kind: 'traffic'
   readonly description: string

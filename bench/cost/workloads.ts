@@ -15,7 +15,10 @@ const postJoinMs = 5_000
 /** How long it takes for the connections opened during a join to close. */
 const settleMs = 90_000
 
-/** The strings are decoded from bytes, so that V8 doesn't have to flatten them during a measurement. */
+/**
+ * Precomputed 100-byte values. They are decoded from bytes, so that V8 doesn't have to flatten concatenated strings
+ * during a measurement.
+ */
 const payloads = Array.from({ length: 1_000 }, (_, i) => Buffer.from(String(i).padEnd(100, 'v')).toString())
 const text = (i: number): string => payloads[i % payloads.length] as string
 
@@ -55,8 +58,8 @@ export const workloads: Readonly<Record<string, Workload>> = {
     v8Flags: ['--no-opt'],
     prepare: prepareIdle,
   },
-  // With about a third of the seeds, a new observer opens one extra connection. Each of those would shift a mean of
-  // four seeds by 5%.
+  // Use many random seeds. With about a third of them, a new observer opens one extra connection, and each such run
+  // would shift a mean of only four by 5%.
   joining: { kind: 'traffic', description: 'a newcomer joins 24 settled peers', seeds: 20, count: measureJoinTraffic },
   forming: { kind: 'traffic', description: '32 peers start together', count: measureFormationTraffic },
   resting: { kind: 'traffic', description: 'a second of one of 8 idle peers', count: measureIdleTraffic },
@@ -169,7 +172,7 @@ async function prepareEchoCalls(cluster: WorkloadCluster, concurrency: number, c
   const [caller, worker] = [new cluster.library.Dispatcher(first), new cluster.library.Dispatcher(second)]
   worker.serve('echo', (value) => value, { concurrency: 256 })
   await cluster.time.advance(1_000)
-  // Use short steps, or heartbeats would be a larger share of the cost than they are with real calls.
+  // Advance virtual time in short steps, or heartbeats would make up more of the cost than they do with real calls.
   cluster.time.stepMs = 0.05
   const runCalls = async (): Promise<void> => {
     for (let i = 0; i < callsPerCaller; i++) {
@@ -221,7 +224,7 @@ async function measureCounterMemory(cluster: WorkloadCluster): Promise<Counts> {
   const arrived = (): number => (written > 0 && reader.counter(`user:${written - 1}`).value === 1 ? written : 0)
   const bytesAfter = async (count: number): Promise<number> => {
     await createBurstRound(cluster, count, { write, arrived })()
-    // Give the logs time to drop their copies of the writes.
+    // Give the peers' logs time to drop their copies of the writes, so that only the counters' own memory is measured.
     await cluster.time.advance(postJoinMs)
     return usedBytes(cluster)
   }
@@ -231,8 +234,8 @@ async function measureCounterMemory(cluster: WorkloadCluster): Promise<Counts> {
 }
 
 /**
- * Returns the heap and array buffer usage. It collects repeatedly, because one collection frees a handle and another
- * frees its entry after the finalizer has run.
+ * Returns the heap and array buffer usage, in bytes. It collects garbage repeatedly, because the first collection frees
+ * a `Counter` object, and its cache entry can only be collected after its finalizer has run.
  */
 async function usedBytes(cluster: WorkloadCluster): Promise<number> {
   setFlagsFromString('--expose-gc')
@@ -256,7 +259,7 @@ function databaseWorkload(name: keyof typeof DatabaseWorkloads, description: str
   }
 }
 
-/** Defines a partition workload. It only uses two seeds, because four would take minutes of CPU time. */
+/** Defines a network partition workload. It only uses two random seeds, because four would take minutes of CPU time. */
 function partitionWorkload(size: number): Workload {
   const description = `one of ${size} peers that split in halves and heal`
   return { kind: 'traffic', description, seeds: 2, count: (cluster) => measurePartition(cluster, size) }

@@ -3,7 +3,10 @@ import { join } from 'node:path'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
 import { directoryBytes } from '../lib/directories.js'
 
-/** Each process's directory, which its replacement inherits. Two processes share one, and the last has none. */
+/**
+ * The `persistShared` directory of each of the five processes. A restarted process keeps its directory. Two processes
+ * share one, and the last has none.
+ */
 export const processDirectories = ['long-lived', 'reused', 'shared', 'shared', undefined] as const
 
 export type Directory = NonNullable<(typeof processDirectories)[number]>

@@ -1,12 +1,12 @@
 /**
- * A second cluster, in which one long-lived peer stays while thousands of guests join and leave. The guests write keys,
- * map entries and presence, publish events, and make and serve calls. Most shut down gracefully, but occasionally their
- * process is killed.
+ * A membership churn test in a second cluster, in which one long-lived peer stays while thousands of short-lived peers
+ * ("guests") join and leave. They write keys, map entries and presence, publish events, and make and serve calls. Most
+ * shut down gracefully, but occasionally their process is killed.
  *
  * A peer remembers dead peers for `forgetAfterMS`, and after that it keeps up to 4,096 of their names, so memory usage
  * can only be flat in the second half of the run. `maxSharedBytes` is set low, so that the memory for expired entries
- * has also reached its limit by then. The guests don't join the cluster of `main.ts`, because its model requires
- * default options and a known list of members.
+ * has also reached its limit by then. The short-lived peers don't join the cluster of `main.ts`, because its model
+ * requires default options and a known list of members.
  */
 import type { GuestCommands } from '../children/guests.js'
 import { spawnChild } from '../lib/child.js'
@@ -18,8 +18,8 @@ const peersPerKill = 200
 const sampleCount = 60
 
 /**
- * Cycles through up to `count` guests within `durationMs`. Returns how many there were, and the memory usage of the
- * long-lived peer.
+ * Starts and stops up to `count` short-lived peers within `durationMs`. Returns how many there were, and the memory
+ * usage of the long-lived peer.
  */
 export async function runPeerChurn(
   count: number,

@@ -1,8 +1,8 @@
 /**
  * A soak test in which five processes use keys, maps, counters, events, calls and jobs, while a model checks all
  * results. The first process lives for the whole run, and its memory usage is reported. The others are restarted and
- * killed. Any difference from the model results in exit code 1. bench/PROFILES.md describes what a kill is allowed to
- * lose. With `--guests`, the cluster in `guests.ts` runs too.
+ * killed. Any difference from the model results in exit code 1. bench/PROFILES.md describes which data may be lost when
+ * a process is killed. With `--guests`, the membership churn test in `guests.ts` runs too.
  *
  * ```
  * node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--guests 0] [--snapshots <dir>]
@@ -69,7 +69,9 @@ function reportDifference(difference: string): void {
   console.log(`difference in round ${round}: ${difference}`)
 }
 
-/** Starts a process, and checks that it has the `settled` tables as soon as it has joined. */
+/**
+ * Starts a process. As soon as it has joined, checks that its copies of the tables named in `settled` match the model.
+ */
 async function start(
   port: number | undefined,
   directory: Directory | undefined,
@@ -124,8 +126,8 @@ async function end(member: Member, operations: Operation[], isKill: boolean): Pr
     member.child.signal('SIGKILL')
     await executing
   } else {
-    // A process that is shutting down starts no calls or jobs. Its writes happen after the others' step, so it only
-    // changes its own data.
+    // A process that is shutting down starts no calls or jobs. It also only changes data that no other process writes,
+    // because its writes happen after the others have finished this step, which the model doesn't account for.
     const isOwn = (each: Operation): boolean =>
       each.kind === 'say' || each.kind === 'add' || ('table' in each && each.table.startsWith('keys'))
     await execute(member, operations.filter(isOwn), 'stop')
@@ -266,7 +268,8 @@ for (let i = 1; i <= reportCount && shouldContinue(); i++) {
   await reportMemory(minute)
   if (args.snapshots !== undefined && i % (reportCount / 2) === 0) {
     await first.child.call('snapshot', resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`))
-    // Taking a snapshot blocks the process, so the others may have declared it dead.
+    // Wait for the cluster to converge again, because a heap snapshot blocks the process, and the others may have
+    // declared it dead.
     await settle(activeTables(round))
   }
 }

@@ -12,8 +12,8 @@ export interface Incarnation {
   /** When each of the process's events was published. */
   readonly saidAt: number[]
   /**
-   * The latest event received from each sender (keyed by serial number), and the latest write seen from each owner
-   * (keyed by name).
+   * For each sender (keyed by its serial number), the latest event that this process has received. For each key owner
+   * (keyed by its name), the latest write that this process has seen.
    */
   readonly latest: Map<number | string, number>
 }
@@ -26,7 +26,8 @@ interface Task {
 }
 
 /**
- * Half of an event's replay duration. A joining peer must receive all events that are at most this old when it starts.
+ * A joining peer must receive all events that were published at most this long before it started. It is half of an
+ * event's default replay duration.
  */
 const replayWindowMs = defaultEventDurationMs / 2
 
@@ -60,14 +61,18 @@ export class MessageModel {
   }
 
   /**
-   * Returns details that distinguish a duplicate event from a gap, and show whether the events were about to expire.
+   * Returns extra detail for an error message about an unexpected event. It helps to distinguish a duplicate from a
+   * gap, and shows whether the events were about to expire.
    */
   #describeContext(by: Incarnation, sender: number, serial: number): string {
     const ageMs = Math.round(by.startedAt - (this.#incarnations[sender]?.saidAt[serial - 1] ?? NaN))
     return `; previous event: ${by.latest.get(sender) ?? 'none'}; age at the receiver's start: ${ageMs} ms`
   }
 
-  /** Reassigns a terminated process's unfinished jobs to another process, which must run the returned operations. */
+  /**
+   * Makes another process responsible for awaiting a terminated process's unfinished jobs. Returns the operations that
+   * the new process must run.
+   */
   reassignJobs(from: Incarnation, to: Incarnation): Job[] {
     return [...this.#tasks.values()].flatMap((task) => {
       if (task.caller !== from || task.outcome !== undefined || task.operation.kind !== 'job') return []
@@ -151,7 +156,7 @@ export class MessageModel {
   }
 
   #isValidJob({ id, failures }: Job, { runs, outcome }: Task, killed?: Incarnation): boolean {
-    // A kill uses up one attempt, whether the killed process had started the job or only claimed it.
+    // Killing a process uses up one of the job's attempts, whether the process had started the job or only claimed it.
     const startedBy = (attempt: number): Incarnation | undefined => runs.find((run) => run.attempt === attempt)?.by
     const mayBeLost = (attempt: number): boolean => killed !== undefined && (startedBy(attempt) ?? killed) === killed
     const last = outcome?.attempt ?? maxAttempts

@@ -8,7 +8,7 @@ export type Write = { id: number; table: string } & (
   | { kind: 'clear' }
 )
 
-/** Publishes event number `serial` of the process `sender`. */
+/** An operation in which the process `sender` publishes its event number `serial`. */
 export type PublishOperation = { kind: 'say'; id: number; sender: number; serial: number }
 
 export type Call = { kind: 'call'; id: number; throws: boolean; idempotent: boolean }
@@ -33,7 +33,10 @@ export interface Outcome {
   maybeExecuted?: boolean | undefined
 }
 
-/** A line in the journal. It is written synchronously, so that it isn't lost if the process is killed. */
+/**
+ * Something that a child process observed, stored as a line in the soak test's journal file. It is written
+ * synchronously, so that it isn't lost if the process is killed.
+ */
 export type Observation =
   | { kind: 'saw'; owner: string; id: number }
   | { kind: 'heard'; sender: number; serial: number; isIntact: boolean }

@@ -1,24 +1,32 @@
 /** The model of keys, maps and counters. */
 import type { TableContents, Write } from './operations.js'
 
-/** The possible values of one key or counter total. A value of 0 means that it is absent. */
+/** The values that the model allows for one key or counter total. A value of 0 means that it is absent. */
 interface ExpectedValue {
   candidates: { value: number; step: number }[]
-  /** The step of the latest write that can't be lost. It supersedes the candidates from earlier steps. */
+  /**
+   * The test step of the latest write that can't have been lost. Candidates from earlier steps are no longer allowed.
+   */
   step: number
 }
 
 const knownValue = (value: number): ExpectedValue => ({ candidates: [{ value, step: -1 }], step: -1 })
 
 /**
- * Tracks which values each table may hold. A cell only has several candidates until the processes agree on one of them.
+ * Tracks which values each table may hold. After concurrent or possibly lost writes, a key has several candidate values
+ * until the processes agree on one of them.
  */
 export class TableModel {
   readonly #tables = new Map<string, Map<string, ExpectedValue>>()
-  /** For each counter, the additions that could be lost in a kill, in order. */
+  /**
+   * For each counter, the amounts that were added by a process that is being killed, in order. They may never reach the
+   * other processes.
+   */
   readonly #possiblyLostAmounts = new Map<string, number[]>()
 
-  /** Applies a write. A later step always wins, but within one step, any writer can win. */
+  /**
+   * Applies a write to the model. A write from a later test step always wins, but within one step, any writer can win.
+   */
   apply(write: Write, step: number, mayBeLost: boolean): void {
     const { table } = write
     if (write.kind === 'clear') return this.remove(table)
@@ -38,7 +46,10 @@ export class TableModel {
     this.#tables.delete(table)
   }
 
-  /** Describes each cell that differs between the views, or has a value that the model does not allow. */
+  /**
+   * Compares the table contents that the processes have read. Returns a description of each key whose value differs
+   * between them, or isn't allowed by the model.
+   */
   differences(views: readonly TableContents[]): string[] {
     return [...this.#iterateKeys(views)].flatMap(({ table, key, values }) => {
       const cell = this.#tables.get(table)?.get(key) ?? knownValue(0)
@@ -54,7 +65,7 @@ export class TableModel {
     })
   }
 
-  /** Accepts a view's values as the only allowed ones from now on. */
+  /** Accepts the values that one process has read as the only allowed ones from now on. */
   adopt(view: TableContents): void {
     for (const { table, key, values } of this.#iterateKeys([view])) {
       const [value = 0] = values
@@ -69,7 +80,10 @@ export class TableModel {
     return [...this.#tables].filter(([table, cells]) => table.startsWith(kind) && cells.size > 0).length
   }
 
-  /** Yields every cell of the viewed tables that exists in the model or in any view. */
+  /**
+   * Yields each key of the tables in `views`, with the value that each process read. This includes keys that only the
+   * model has.
+   */
   *#iterateKeys(views: readonly TableContents[]): Generator<{ table: string; key: string; values: number[] }> {
     for (const table of Object.keys(views[0] ?? {})) {
       const read = views.flatMap((view) => Object.keys(view[table] ?? {}))

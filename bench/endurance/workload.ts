@@ -1,4 +1,4 @@
-/** Generates the operations. They depend only on the seed and the round, never on a result. */
+/** Generates the soak test's operations. They depend only on the random seed and the round, never on a result. */
 import { randomChance, type Random } from '../../lib/common/pure/random.js'
 import type { Incarnation } from './messages.js'
 import { maxAttempts, type Operation, type Write } from './operations.js'

@@ -20,7 +20,7 @@ export interface Alternative {
 const natsServer = { name: 'nats-server', version: '--version', from: 'nats-server' }
 const redisServer = { name: 'redis-server', version: '--version', from: 'redis-server' }
 
-/** All alternatives, in column order. */
+/** All systems that telepathine is compared with, in the order of their columns in result tables. */
 export const alternatives = {
   original: {
     title: 'telepathine 0.3.3',
@@ -118,7 +118,7 @@ export const alternatives = {
 /** The key of an alternative. */
 export type AlternativeName = keyof typeof alternatives
 
-/** The keys of all alternatives, in column order. */
+/** The keys of all alternatives, in the order of their columns in result tables. */
 export const alternativeNames = Object.keys(alternatives) as AlternativeName[]
 
 const dir = join(benchDir, 'rivals')

@@ -15,7 +15,10 @@ export interface Arguments {
   /** Number of repetitions, or undefined to use the script's default. */
   repetitions: number | undefined
   minutes: number | undefined
-  /** Whether to run this part of the script. If the command line names no parts, all of them run. */
+  /**
+   * Whether to run the named part (scenario) of the benchmark script. If the command line names no parts, all of them
+   * run.
+   */
   runsPart(part: string): boolean
   /** Whether to measure this system. An alternative must be installed, and selected with `--rivals` or `--only`. */
   includesSystem(system: SystemName): boolean

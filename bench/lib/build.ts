@@ -35,7 +35,8 @@ async function bundle(): Promise<void> {
     format: 'es',
     comments: false,
     polyfillRequire: false,
-    // Both kinds of chunks locate files relative to their own path (see `benchDir` and `lib/common/packaged.ts`).
+    // Keep each chunk at the same depth as its source, because `benchDir` and `lib/common/packaged.ts` locate files
+    // relative to their own path.
     chunkFileNames: ({ name }) => (name === 'bench' ? 'bench/lib/[name].js' : 'lib/common/[name].js'),
     codeSplitting: {
       groups: [

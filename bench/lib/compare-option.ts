@@ -13,8 +13,8 @@ export interface OptionComparison<Metric extends string> {
 }
 
 /**
- * Measures telepathine with and without an option, in alternating order. Returns three figures per metric: without the
- * option, with it, and their ratio per round. The second figure has the ID `<part> <metric>`.
+ * Measures telepathine with and without an option, in alternating order. Returns three results per metric: without the
+ * option, with it, and their ratio per round. The result with the option has the ID `<part> <metric>`.
  */
 export async function compareOption<Metric extends string>(
   args: Pick<Arguments, 'includesSystem'>,

@@ -9,7 +9,8 @@ import { benchDir } from './directories.js'
 import { keyName } from './payload.js'
 
 /**
- * Minimum size of a list to repeat. If a manifest appeared twice in one chunk, it would compress unrealistically well.
+ * Minimum size of the list that `repeatToSize` repeats. With a shorter list, a package manifest could appear twice in
+ * one chunk, and would compress unrealistically well.
  */
 const minListBytes = 4 * maxChunkBytes
 const randomValueBytes = 1_000
@@ -26,7 +27,7 @@ export function installedManifests(): Entry[] {
     .map((path) => join(root, path, 'package.json'))
     .filter((file) => existsSync(file))
     .map((file) => readJson<{ name: string; version: string }>(file))
-  // In alphabetical order, related packages would share a chunk and compress better.
+  // Shuffle the manifests, because in alphabetical order, related packages would share a chunk and compress better.
   return shuffle(seededRandom(1), [...new Map(manifests.map((each) => [`${each.name}@${each.version}`, each]))])
 }
 
@@ -37,7 +38,8 @@ export function repeatToSize(list: readonly Entry[], bytes: number): Entry[] {
   const entries: Entry[] = []
   for (let total = 0; total < bytes;) {
     const [key, value] = list[entries.length % list.length] as Entry
-    // The copy's number comes first, so that sorting by key wouldn't bring the copies together either.
+    // Start each key with the repetition number, so that copies of the same entry stay far apart even when sorted by
+    // key.
     const entry: Entry = [`${Math.floor(entries.length / list.length)}/${key}`, value]
     entries.push(entry)
     total += sizeOf(entry)
@@ -45,7 +47,7 @@ export function repeatToSize(list: readonly Entry[], bytes: number): Entry[] {
   return entries
 }
 
-/** Incompressible values that total `bytes`. */
+/** Returns entries with incompressible values that total `bytes`. */
 export function randomEntries(bytes: number): Entry[] {
   return Array.from({ length: bytes / randomValueBytes }, (_, n) => [keyName(n), randomBytes(randomValueBytes)])
 }

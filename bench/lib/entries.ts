@@ -15,5 +15,5 @@ export function saveEntries(entries: readonly Entry[]): string {
 
 export const loadEntries = (file: string): Entry[] => deserialize(readFileSync(file)) as Entry[]
 
-/** Formats an entry for a raw stream. */
+/** Formats an entry as a line of text, for the raw TCP stream that the initial sync is compared with. */
 export const toJsonLine = ([key, value]: Entry): string => `${key} ${JSON.stringify(value)}\n`

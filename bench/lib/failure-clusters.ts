@@ -30,7 +30,7 @@ export interface FailureCluster {
 /** Returns when each surviving member detected the failure, or undefined for those that haven't yet. */
 type GetDetectionTimes = () => Promise<(number | undefined)[]>
 
-/** The member that fails. The `deaf` failure requires its `name` to be its address. */
+/** The member that is made to fail. To block its inbound packets (the `deaf` failure), `name` must be its address. */
 type Victim = Pick<Server, 'pid' | 'signal'> & { readonly name?: string }
 
 const detectionTimeoutMs = 30_000
@@ -55,7 +55,10 @@ async function measureDetectionMs(victim: Victim, failure: Failure, getTimes: Ge
   }
 }
 
-/** Wraps a cluster of this library's peers, or the original library's. */
+/**
+ * Adapts a cluster of peers to the `FailureCluster` interface. They can run this library or the original telepathine
+ * 0.3.3.
+ */
 export function toFailureCluster(cluster: ProcessCluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
@@ -92,7 +95,8 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
   )
   return {
     pids: [...children.map(({ pid }) => pid), ...(server === undefined ? [] : [server.pid])],
-    // A node only sends to the subscribers that it knows of, so retry until every node has heard from all of them.
+    // A Moleculer node only sends to the subscribers that it knows of, so keep broadcasting until every node has heard
+    // from every other.
     warmUpConnections: () =>
       until(
         'each node has heard all',

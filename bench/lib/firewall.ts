@@ -1,6 +1,6 @@
 /**
- * Drops all inbound loopback packets for one process. Each process gets its own group ID, which is used to mark its
- * outbound connections.
+ * A firewall that drops all inbound loopback packets for one process. Each process gets its own Unix group ID, so that
+ * the firewall can identify the connections that it opens.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { statSync } from 'node:fs'

@@ -14,13 +14,16 @@ export interface Contender<Metric extends string> {
   readonly processes?: readonly { end(): Promise<void> }[]
 }
 
-/** For each system, a function that starts it. */
+/** For each system under test, a function that starts it. */
 export type Starters<Metric extends string> = Partial<Record<SystemName, () => Promise<Contender<Metric>>>>
 
-/** Returns the measured columns of a figure, for one metric. */
+/** Returns each system's statistics for one metric, in the form that a `MetricResult` needs. */
 export type GetMetricStats<Metric extends string> = (metric: Metric) => Pick<MetricResult, 'ours' | 'rivals' | 'gaveUp'>
 
-/** Creates the starter for a system whose `measure` function starts and stops its own processes in each round. */
+/**
+ * Adapts a `measure` function for `runInterleaved`. Use it for a system that needs no setup, because `measure` starts
+ * and stops its own processes in each round.
+ */
 export const freshEachRound =
   <Metric extends string>(measure: () => Promise<RoundResults<Metric>>) =>
   async (): Promise<Contender<Metric>> => ({ measure })

@@ -1,6 +1,6 @@
 import { now, sleep } from './time.js'
 
-/** Makes call number `n`. The result is ignored. */
+/** Makes the benchmark's `n`th call. The result is ignored. */
 export type MakeCall = (n: number) => Promise<unknown>
 
 /** The result of a load run: throughput, sorted latencies in milliseconds, and failure counts by error code. */

@@ -1,17 +1,17 @@
 import { alternatives, alternativeNames, type AlternativeName } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
-/** One measured metric, with results for this library (`ours`) and the alternatives. */
+/** The benchmark result for one metric, with statistics for this library (`ours`) and the alternatives. */
 export interface MetricResult {
-  /** The ID by which a row of bench/RESULTS.md refers to this figure. */
+  /** The ID by which a row of bench/RESULTS.md refers to this result. */
   id?: string
   name: string
   unit: string
   /** Set if higher values are better. By default, lower values are better. */
   better?: 'more'
   /**
-   * An upper limit for the median of `ours`. Only `growth` and `stalls` have targets, because background load barely
-   * affects their results.
+   * An upper limit for this library's median. Only `bench/growth.ts` and `bench/stalls.ts` set targets, because
+   * background load barely affects their results.
    */
   target?: { atMost: number }
   ours?: SampleStats | undefined
@@ -55,7 +55,7 @@ export function compareWithAlternatives({
   if (ours === undefined || unit === 'count') return undefined
   const sign = better === 'more' ? -1 : 1
   const [best] = alternativeNames
-    .filter((name) => name !== 'ws') // Only shown for scale.
+    .filter((name) => name !== 'ws') // Only for scale; it isn't an alternative.
     .flatMap((name) => (theirs[name] === undefined ? [] : [{ name, measured: theirs[name] }]))
     .sort((a, b) => sign * (a.measured.median - b.measured.median))
   if (best === undefined) return undefined

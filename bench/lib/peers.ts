@@ -18,8 +18,8 @@ export type BenchPeer = Pick<
 export type PeerClass = new (port: number, seeds: string[], options: Record<string, unknown>) => BenchPeer
 
 /**
- * The gossip and heartbeat interval for the original library. To keep the comparison fair, it is far shorter than the
- * default of 2,500 ms.
+ * The gossip and heartbeat interval for the original library (telepathine 0.3.3). To keep the comparison fair, it is
+ * far shorter than its default of 2,500 ms.
  */
 export const originalIntervalMs = 200
 
@@ -43,7 +43,10 @@ export async function loadPeer(kind: PeerKind): Promise<PeerClass> {
   }
 }
 
-/** The range is below the ephemeral ports, so that no other process is assigned one of them by chance. */
+/**
+ * The port range for benchmarks. It is below the ephemeral ports, so that the OS doesn't assign one of them to another
+ * process.
+ */
 const minPort = 10_000
 const maxPort = 30_000
 const usedPorts = new Set<number>()

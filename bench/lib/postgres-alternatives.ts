@@ -14,7 +14,10 @@ export interface JobData {
 export interface QueueOptions {
   readonly url: string
   readonly concurrency: number
-  /** Whether to enable optional checks for jobs whose worker was lost. They run additional statements. */
+  /**
+   * Whether to enable the queue's optional checks for jobs whose worker has died. The checks run additional SQL
+   * statements.
+   */
   readonly fastRecovery: boolean
   /** The job handler, or undefined in a process that only enqueues jobs. */
   readonly handle: ((data: JobData) => Promise<void>) | undefined

@@ -5,7 +5,10 @@ import { formatTextTable } from './table.js'
 export { readArguments, type Arguments, type SystemName } from './arguments.js'
 export type { MetricResult } from './metric-result.js'
 
-/** Prints figures as JSON lines, or as a table of median (min–max). Sets the exit code to 1 if any target is missed. */
+/**
+ * Prints benchmark results as JSON lines, or as a table of median (min–max). Sets the exit code to 1 if any target is
+ * missed.
+ */
 export function report(title: string, all: readonly MetricResult[], { json }: Pick<Arguments, 'json'>): void {
   const results = all.filter(isMeasured)
   if (results.some((result) => meetsTarget(result) === false)) process.exitCode = 1

@@ -1,4 +1,7 @@
-/** The child's side of `child.ts`: the parent calls commands by name over the IPC channel of `fork`. */
+/**
+ * Runs in a benchmark's child process. The parent (see `child.ts`) calls commands by name over the IPC channel of
+ * `fork`.
+ */
 
 /** The commands that a child supports. The parent gets their exact types from `typeof commands`. */
 export type Commands = Record<string, (...args: never[]) => unknown>

@@ -20,8 +20,8 @@ export interface PropagationCluster {
   /** Prepares the members to receive this round's message. */
   prepare(round: number): Promise<unknown>
   /**
-   * Makes the first member publish 100 bytes as a key or an event. After waiting `quietMs`, resolves with the time just
-   * before publishing.
+   * Makes the first member publish 100 bytes as a key or an event, and returns the time just before it did. The promise
+   * only resolves after `quietMs`, so that the benchmark doesn't disturb the delivery.
    */
   publish(round: number, quietMs: number): Promise<number>
   /** Returns when the last member received the message, or undefined if some haven't yet. */
@@ -34,7 +34,10 @@ export interface PropagationCluster {
 /** Number of processes that a cluster's members are spread over. Serf has one process per member instead. */
 const processCount = 4
 
-/** Creates a cluster of this library's peers or the original's, with `each` peers per process. The message is a key. */
+/**
+ * Creates a cluster of this library or the original telepathine 0.3.3, with `each` peers per process. It publishes a
+ * message by setting a key.
+ */
 export async function createPeerCluster(
   kind: PeerKind,
   size: number,
@@ -64,7 +67,7 @@ export async function createPeerCluster(
   }
 }
 
-/** Creates a cluster of Moleculer nodes with the TCP transporter. The message is a broadcast event. */
+/** Creates a cluster of Moleculer nodes with the TCP transporter. It publishes a message as a broadcast event. */
 export async function createMoleculerCluster(size: number): Promise<PropagationCluster> {
   const each = size / processCount
   const children: Child<MoleculerCommands>[] = await spawnChildren(processCount, 'moleculer')
@@ -93,7 +96,7 @@ export async function createMoleculerCluster(size: number): Promise<PropagationC
   }
 }
 
-/** Creates a cluster of Serf agents, with one process each. The message is a user event. */
+/** Creates a cluster of Serf agents, with one process each. It publishes a message as a Serf user event. */
 export async function createSerfCluster(size: number, seeds: 'first' | 'all'): Promise<PropagationCluster> {
   const agents = await startSerfAgents(size)
   const seed = agents[0]?.name ?? ''

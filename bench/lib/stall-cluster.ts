@@ -10,7 +10,10 @@ import { stallV8Flags } from './stall-monitor.js'
 
 type Peer = Child<StallsCommands>
 
-/** Long enough that none of the other clock jumps is mistaken for the machine having slept. */
+/**
+ * The peers' `forgetAfterMS` option. It is longer than all of the benchmark's other clock jumps, so that a peer doesn't
+ * mistake one of them for its machine having slept.
+ */
 export const forgetAfterMs = 30 * 86_400_000
 const waitTimeoutMs = 120_000
 
@@ -88,7 +91,8 @@ export class StallCluster {
   }
 
   /**
-   * Waits until both readers list the writer among their live or known peers or, if `isListed` is false, neither does.
+   * Waits until the writer appears in both readers' lists of live or known peers, as selected by `among`. If `isListed`
+   * is false, waits until it appears in neither.
    */
   waitForWriterStatus(among: 'live' | 'known', isListed: boolean): Promise<void> {
     const lists = async (reader: Peer) => (await reader.call(among)).includes(this.#name(0))

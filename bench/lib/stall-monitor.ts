@@ -17,8 +17,8 @@ export const stallV8Flags = [
 ]
 
 /**
- * For a GC pause longer than this, the CPU time is read by another thread. Kernel ticks are too coarse for shorter
- * pauses.
+ * The CPU time of a GC pause is only sampled, by another thread, if the pause is longer than this. Kernel ticks are too
+ * coarse to measure shorter pauses.
  */
 const longPauseMs = 20
 

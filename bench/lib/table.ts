@@ -2,7 +2,7 @@ import { meetsTarget, compareWithAlternatives, type MetricResult } from './metri
 import { alternativeNames, alternatives } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
-/** Arranges figures as a table, omitting empty columns. */
+/** Arranges benchmark results as a table, omitting empty columns. */
 function buildTable(results: readonly MetricResult[]): { head: string[]; rows: string[][] } {
   const columns: [title: string, cell: (result: MetricResult) => string][] = [
     ['figure', ({ name }) => name],
@@ -19,7 +19,7 @@ function buildTable(results: readonly MetricResult[]): { head: string[]; rows: s
   return { head: used.map(([title]) => title), rows: results.map((result) => used.map(([, cell]) => cell(result))) }
 }
 
-/** Formats figures as a table for a terminal. */
+/** Formats benchmark results as a table for a terminal. */
 export function formatTextTable(results: readonly MetricResult[]): string[] {
   const { head, rows } = buildTable(results)
   const all = [head, ...rows]

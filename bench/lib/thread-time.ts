@@ -30,8 +30,8 @@ export function mainThreadClock(): () => number {
 }
 
 /**
- * Reads the elapsed time and the CPU time together, retrying if there was a delay between them. Such a delay would be
- * added to one event loop iteration and subtracted from the next.
+ * Reads `performance.now()` and the main thread's CPU time together, retrying if the thread was interrupted between the
+ * two. Such a gap would be added to one event loop iteration and subtracted from the next.
  */
 export function readBothClocks(threadMs: () => number): CpuTimeSample {
   for (;;) {

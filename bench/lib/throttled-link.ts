@@ -17,16 +17,16 @@ export interface ThrottledLink {
   /** The number of bytes delivered to the second process so far, including packet headers. */
   deliveredBytes(): number
   /**
-   * Removes the link. This is needed because closing sockets keep a namespace alive after its process exits, and it
-   * would respond to the next link's addresses.
+   * Removes the link. This must be done explicitly, because sockets that are still closing keep a namespace alive after
+   * its process exits, and it would respond to the addresses that the next link reuses.
    */
   remove(): void
 }
 
 const addBridgeCommand = 'ip link add bridge0 up type bridge'
 /**
- * Builds the command that throttles a bridge port. Queueing at the sender's own interface would slow its sockets
- * directly, which a router's queue can't do.
+ * Builds the command that throttles a bridge port. The limit is applied at the bridge to imitate a router, because a
+ * queue on the sender's own interface would slow its sockets directly.
  */
 const rateLimitCommand = (port: string, bitsPerSecond: number): string =>
   `tc qdisc add dev ${port} root tbf rate ${bitsPerSecond}bit burst 10000 latency 50ms`

@@ -27,8 +27,9 @@ export function stopwatch(): () => Elapsed {
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /**
- * Calls `send`, waits `quietMs`, and resolves with the time just before the call. If a child responded immediately, it
- * would wake its parent and delay any system that sends at the end of the event loop iteration.
+ * Calls `send`, waits `quietMs`, and resolves with the time just before the call. The wait keeps the child process from
+ * responding immediately. That would wake its parent, and so delay any system that sends its messages at the end of the
+ * event loop iteration.
  */
 export async function sendAndStayQuiet(send: () => void, quietMs: number): Promise<number> {
   const quiet = sleep(quietMs)

@@ -10,10 +10,13 @@ import type { Result, Results } from './stored.js'
 /** Timeout for one script. The slowest takes about three minutes on two idle cores. */
 const scriptTimeoutMs = 480_000
 
-/** The rows that a single run of a script measures. */
+/** The rows of bench/RESULTS.md that a single run of a benchmark script measures. */
 export type RowGroup = readonly [Row, ...Row[]]
 
-/** Groups rows by script and part, so that their alternatives share one run and this library is only measured once. */
+/**
+ * Groups the rows of bench/RESULTS.md by script and scenario, so that their alternatives share one run and this library
+ * is only measured once. If one alternative fails, the run continues without it.
+ */
 export function groupRows(rows: readonly Row[]): RowGroup[] {
   const groups = new Map<string, RowGroup>()
   for (const row of rows) {
@@ -52,7 +55,7 @@ export async function measureGroup(group: RowGroup, commit: string, flags: reado
   return Object.fromEntries(group.map((row) => [row.id, resultOf(row)]))
 }
 
-/** Extracts a row's figure from its script's output, or returns the reason why there is none. */
+/** Finds the result for a row of bench/RESULTS.md in its script's output, or returns the reason why there is none. */
 export function extractOutcome(row: Row, output: readonly MetricResult[] | string): Pick<Result, 'figure' | 'failure'> {
   if (typeof output === 'string') return { failure: output }
   const figure = output.find(({ id }) => id === (row.figureId ?? row.part))
@@ -64,8 +67,8 @@ export function extractOutcome(row: Row, output: readonly MetricResult[] | strin
 }
 
 /**
- * Runs a script, and resolves with its figures or with the reason why it failed. The script is terminated if this
- * process exits.
+ * Runs a benchmark script, and resolves with its results or with the reason why it failed. The script is terminated if
+ * this process exits.
  */
 async function runScript(script: string, argv: readonly string[]): Promise<MetricResult[] | string> {
   const child = spawn(process.execPath, ['--import', 'tsx', `bench/${script}.ts`, '--json', ...argv], {

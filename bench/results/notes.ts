@@ -15,12 +15,13 @@ export const topics = {
 
 export interface Note {
   readonly topic: keyof typeof topics
-  /** Rows of one topic that have the same title share a paragraph. */
+  /** The note's title. Rows in the same section that have the same title share one paragraph. */
   readonly title: string
   /** How the two systems' setups differ, and which system that favors. */
   readonly setup: string
   /**
-   * What users get in return if telepathine is slower. It is only shown for a loss, but any row can turn out to be one.
+   * What users get in return if telepathine is slower. It is only shown when telepathine loses, but is required because
+   * that can happen in any benchmark.
    */
   readonly tradeOff: string
 }

@@ -1,4 +1,4 @@
-/** Generates bench/RESULTS.md and the figures in README.md from the same results. */
+/** Generates bench/RESULTS.md and the benchmark table in README.md from the same results. */
 import { compareWithAlternatives, maxTieRatio } from '../lib/metric-result.js'
 import { alternatives, type Alternative } from '../lib/alternatives.js'
 import type { SampleStats } from '../lib/sample.js'
@@ -103,8 +103,8 @@ function renderRemarks(all: readonly MeasuredRow[]): string {
 }
 
 /**
- * Renders a commit and machine, with the rows measured there. After a full run, all rows share one origin and aren't
- * listed individually.
+ * Renders a list item that names a commit and machine, and the rows that were measured there. After a full run, it says
+ * "All rows" instead of listing them.
  */
 function renderOrigin(origin: string, same: readonly MeasuredRow[], all: readonly MeasuredRow[]): string {
   const which = same.length === all.length ? 'All rows' : same.map(({ id }) => `\`${id}\``).join(', ')

@@ -3,7 +3,7 @@ import { linkUnavailableReason } from '../lib/throttled-link.js'
 import type { AlternativeName } from '../lib/alternatives.js'
 import * as notes from './notes.js'
 
-/** One row of bench/RESULTS.md: a benchmark script's figure, compared with one alternative. */
+/** One row of bench/RESULTS.md, which compares one result of a benchmark script with one alternative. */
 export interface Row extends notes.Note {
   /** The row's name on the command line. */
   readonly id: string
@@ -11,7 +11,7 @@ export interface Row extends notes.Note {
   readonly rival: AlternativeName
   readonly script: string
   readonly part: string
-  /** The `id` of the figure to use. Defaults to the name of the part. */
+  /** The `id` of the script's result to show in this row. Defaults to `part`. */
   readonly figureId?: string
   /** Returns the reason if this machine can't run the row. A skipped row doesn't fail the run. */
   readonly skipReason?: () => string | undefined

@@ -4,7 +4,10 @@ import type { MetricResult } from '../lib/metric-result.js'
 import { benchDir } from '../lib/directories.js'
 import type { BackgroundLoad } from './machine.js'
 
-/** The latest measurement of a row, which has either a figure or a failure. */
+/**
+ * The latest measurement for a row of bench/RESULTS.md. It has either the measured values (`figure`) or an error
+ * message (`failure`).
+ */
 export interface Result {
   /** When the measurement started. */
   date: string
@@ -18,7 +21,7 @@ export interface Result {
   failure?: string
   /** Set if the row was skipped because this machine can't run it. `failure` then has the reason. */
   isLeftOut?: true
-  /** A caveat for readers, if the figure was measured with a different method. */
+  /** A caveat to show readers if the row was measured with a different method. */
   remark?: string
 }
 

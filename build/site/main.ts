@@ -43,8 +43,9 @@ interface MarkdownParser {
 const outputDir = 'site'
 const mermaid = 'assets/mermaid.js'
 /**
- * Sanitizes the search query. TypeDoc passes it straight to lunr, which throws on `peer:stop` and matches every page
- * for `--json`. It also matches each word inside other words, so short words such as `is` are removed too.
+ * A script that sanitizes the search query. TypeDoc passes the query straight to lunr, which throws on `peer:stop` and
+ * matches every page for `--json`. Query words also match inside other words, so the script removes short ones such as
+ * `is`, which would match every page too.
  */
 const sanitizeSearchScript = String.raw`<script>{
   const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
@@ -56,8 +57,8 @@ const sanitizeSearchScript = String.raw`<script>{
 const pages = readPages()
 const groups = parseSidebarGroups(pages.get(homePage)!.markdown)
 /**
- * TypeDoc has no option to expand a sidebar group, but it restores each group's state from `localStorage`, which may be
- * blocked.
+ * A script that expands the first sidebar group by default. TypeDoc has no option for that, but it restores each
+ * group's state from `localStorage`. The script catches errors, because the browser may block storage.
  */
 const expandFirstGroupScript = `<script>try {
   localStorage[${JSON.stringify(`tsd-accordion-${groups[0]![0]}`)}] ??= 'true'
@@ -146,8 +147,8 @@ function addDocuments(parent: ProjectReflection): void {
 }
 
 /**
- * Fills in the documents' content. This has to wait until the router has assigned the API's URLs, because the links
- * need them.
+ * Fills in the documents' content. This must run after the router has assigned URLs to the API reference, because the
+ * documents link to it.
  */
 function fillDocuments(): void {
   for (const [path, { markdown }] of pages) {
@@ -189,8 +190,8 @@ function indexSections(event: IndexEvent): void {
   const sections = [...pages].flatMap(([path, { title, markdown }]) => {
     if (!path.endsWith('.md')) return []
     const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
-    // A result shows its parent's name, so put the page title there. The result's own name must be just the heading,
-    // which TypeDoc compares with the query.
+    // A search result shows its parent's name, so create a parent that is named after the page. The result's own name
+    // must be just the heading, because TypeDoc compares it with the query.
     const page = new DocumentReflection(shortTitle(title), project, [], {})
     return splitSections(markdown).map(({ heading, text }, i) => {
       const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})

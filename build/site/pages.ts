@@ -18,7 +18,7 @@ export interface Link {
 export const homePage = 'README.md'
 export const isImage = (path: string): boolean => /\.(png|svg)$/.test(path)
 export const isApi = (path: string): boolean => path.startsWith('docs/api/')
-/** The site omits the library's source files, so links to them become plain text. */
+/** Whether a path is in the library's source. The site omits those files, so links to them become plain text. */
 export const isLibrary = (path: string): boolean => path.startsWith('lib/')
 
 /** Matches links. It also matches fenced blocks and inline code, so that links inside them are left unchanged. */

@@ -95,7 +95,10 @@ export class RunningTasks {
     task.pendingEmit = (task.pendingEmit ?? Promise.resolve()).then(() => this.#emitResponse(task, value))
   }
 
-  /** Handles a value from a generator. Generators wait for their caller, so the idle timeout doesn't apply to them. */
+  /**
+   * Handles a value that a generator yielded. A generator is subject to backpressure from its caller, so the idle
+   * timeout doesn't apply.
+   */
   handleYield(id: number, value: unknown, onAccepted: () => void): void {
     const task = this.#tasks.get(id)
     if (!task) return
@@ -125,8 +128,8 @@ export class RunningTasks {
   }
 
   /**
-   * Sends a streamed response. Waits just long enough for an immediate rejection to cancel the task, so that later
-   * responses aren't delivered after a missing one.
+   * Sends a streamed response to the caller. Waits just long enough to cancel the task if the send is rejected
+   * immediately, so that the caller doesn't receive later responses after a gap.
    */
   async #emitResponse(task: RunningTask, value: unknown): Promise<void> {
     if (task.isCancelled) return
@@ -142,7 +145,8 @@ export class RunningTasks {
   }
 
   /**
-   * Ends an idle stream, but reads pending responses first, because after a stall the timer fires before they are read.
+   * Ends a stream whose idle timeout has expired, unless a response is waiting to be read. If the event loop was
+   * blocked, the timer fires before pending responses are read.
    */
   #endIfIdle(task: RunningTask): void {
     task.cancelIdle = this.#clock.soon(() => {

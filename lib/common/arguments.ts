@@ -14,8 +14,9 @@ export function invalidArgument(
 }
 
 /**
- * Creates an error that quotes a path, a name or other input, which may be a misplaced secret. Its cause is redacted
- * too. The constructor can't do this, because applications create errors with it.
+ * Creates an error with secrets redacted from its message and cause. Use it if the message quotes a path, a name or
+ * other input, which may be a misplaced secret. The constructor doesn't redact, because applications also create errors
+ * with it.
  */
 export function redactedError(code: ErrorCode, message: string, options?: { cause?: unknown }): TelepathineError {
   return redactError(new TelepathineError(code, message, options))
@@ -36,8 +37,8 @@ export function describeValue(value: unknown): string {
 }
 
 /**
- * Describes a value that shouldn't be a string. A string there is often a misplaced secret, so only its length is
- * shown, unless it is too short to be one.
+ * Describes an invalid value where a string isn't expected. Such a string is often a misplaced secret, so only its
+ * length is shown, unless it is too short to be a secret.
  */
 export function describePossibleSecret(value: unknown): string {
   const isLong = typeof value === 'string' && value.length >= minSecretLength.token

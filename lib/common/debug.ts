@@ -12,7 +12,8 @@ export function createDebug(name: string): Debug {
   return (format, ...values) => {
     const patterns = process.env['DEBUG'] ?? ''
     if (patterns === '') return
-    // The application's own copy of `debug` changes the variable in `enable()`, which our copy wouldn't notice.
+    // Apply the patterns whenever they change. If the application calls `enable()` on its own copy of `debug`, that
+    // updates the variable, but our copy wouldn't notice.
     if (patterns !== enabledPatterns) loadDebug().enable((enabledPatterns = patterns))
     log ??= loadDebug()(name)
     log(format, ...values)

@@ -18,15 +18,15 @@ export function omitUndefined<T extends object>(options: T): Partial<WithDefault
   >
 }
 
-/** Customizes an {@link OptionReader}. */
+/** Configuration for an {@link OptionReader}. */
 export interface OptionReaderConfig {
   /** Where the options came from, such as `package.json`. It is used as a prefix in error messages. */
   readonly source?: string
   /** The path of a nested options object, such as `http`, for use in messages. */
   readonly path?: string
   /**
-   * The name of the call that takes the options. Set it if an earlier release ignored unknown options there, so that
-   * they cause a warning instead of an error that would break existing applications.
+   * The name of the method that takes these options, such as `stop()`. If set, unknown options cause a warning instead
+   * of an error. Set it if an earlier release ignored unknown options there, so that existing applications don't break.
    */
   readonly warnsIn?: string
   /** Whether to reject an array, even an empty one. */
@@ -68,7 +68,8 @@ export class OptionReader<T extends object> {
     if (warnsIn === undefined || options === null) {
       throw this.#optionError(`${name} must be an object, got ${describePossibleSecret(options)}`)
     }
-    // A method that is used as a signal listener receives the signal's name as its argument.
+    // Ignore a signal name without a warning. It is passed when a method such as `stop` is used directly as a signal
+    // listener.
     if (typeof options === 'string' && /^SIG[A-Z]/.test(options)) return {} as T
     warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describePossibleSecret(options)}; it is ignored`)
     return {} as T
@@ -140,7 +141,11 @@ export function checkString(name: string, value: unknown, maxLength = 4_096): st
   throw invalidArgument(name, value, `a string of 1 to ${maxLength} characters`)
 }
 
-/** Returns a copy. @throws TelepathineError `ERR_OPTION` */
+/**
+ * Validates an array of strings, and returns a copy.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
 export function checkStringArray(name: string, value: unknown): readonly string[] {
   if (!Array.isArray(value)) throw invalidArgument(name, value, 'an array of strings')
   const at = value.findIndex((item) => typeof item !== 'string')
@@ -176,7 +181,9 @@ export function closestName(given: string, names: readonly string[]): string {
   return names.reduce((best, other) => (editDistance(name, other) < editDistance(name, best) ? other : best))
 }
 
-/** Whether `given` may be a misspelling of `known`. Otherwise a suggestion would mislead. */
+/**
+ * Whether `given` is close enough to be a misspelling of `known`. If it isn't, suggesting `known` would be misleading.
+ */
 function isLikelyMisspelling(given: string, known: string): boolean {
   const [a, b] = [given.slice(0, maxNameLength).toLowerCase(), known.toLowerCase()]
   return a.includes(b) || b.includes(a) || editDistance(a, b) * 2 <= Math.max(a.length, b.length)

@@ -4,15 +4,15 @@
  * Messages can quote input from the network, so each pattern must take linear time.
  */
 
-/** Minimum length of a secret. */
+/** The minimum length of a network key and of an HTTP token. */
 export const minSecretLength = { network: 16, token: 8 } as const
 
 /** Matches a PEM block, even if its body is truncated or has escaped line breaks. */
 const pemBlockPattern =
   /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
 /**
- * Matches a URL after its scheme, up to the next URL. It allows a single slash, which is what resolving a URL as a path
- * leaves.
+ * Matches the part of a URL after its scheme, up to whitespace or the next URL. It allows a single slash after the
+ * scheme, because resolving a URL as a file path collapses the two.
  */
 const urlPattern = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
 /** Matches the names of secret fields. A plain `key` is excluded, because it usually refers to an entry's key. */
@@ -22,7 +22,7 @@ const assignmentPattern = /(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?/
 const secretFieldPattern = new RegExp(`((?:${secretNamePattern.source})${assignmentPattern.source})[^\\s…]\\S*`, 'gi')
 /** Matches base64 that is long enough to be a key: 256 bits take 43 characters. */
 const base64RunPattern = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
-/** Changes of case that are common in random text and rare in names, even in camel case. */
+/** Matches changes of letter case that are common in random strings but rare in identifiers, even in camel case. */
 const caseChangePattern = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
 /**
  * Matches a hexadecimal key of 128 bits or more, or a hash. The first digits are kept, because they are enough to
@@ -39,7 +39,7 @@ const possibleSecretPattern = /-----|:\/|=|":|[\w+/-]{43}/
 /** Quotes and punctuation that follow a value in a message. */
 const closingCharacters = `"'\\)]},;:`
 
-/** Secrets that have no recognizable shape, and the text to show instead. */
+/** Maps secrets that no pattern can recognize to the text to show instead. */
 const registeredSecrets = new Map<string, string>()
 const maxRegisteredSecrets = 256
 
@@ -58,7 +58,10 @@ export function redact(text: string): string {
     .replace(base64RunPattern, redactKeys)
 }
 
-/** Redacts a single value. Its end is known, so this also covers a hex key, or a password that contains spaces. */
+/**
+ * Redacts a string that is a single value rather than a message. Because its boundaries are known, this also covers a
+ * hex key, or a password that contains spaces.
+ */
 export function redactValue(value: string): string {
   if (hexValuePattern.test(value)) return value.replace(hexValuePattern, '$1…$2')
   const [, scheme, rest] = /^([\w+.-]+:\/\/)(.*)$/s.exec(value) ?? []
@@ -69,7 +72,10 @@ export function redactValue(value: string): string {
   )
 }
 
-/** Like {@link redactValue} for a rejected address, where anything between a colon and an `@` can be a password. */
+/**
+ * Like {@link redactValue}, but for an invalid address. Everything before an `@` is hidden if it contains a colon,
+ * because it may be a password.
+ */
 export function redactLogin(address: string): string {
   const redacted = redactValue(address)
   return /^[^:]*:.*@/s.test(redacted) ? redacted.replace(/^(\w+:\/\/)?.*@/s, '$1…@') : redacted
@@ -82,7 +88,10 @@ export function registerSecret(secret: string, replacement = '…'): void {
   registeredSecrets.set(secret, replacement)
 }
 
-/** Registers the keys in a hostname, which are no longer recognizable once it is converted to lowercase. */
+/**
+ * Registers any parts of a hostname that look like a secret key, because they are no longer recognizable once it is
+ * converted to lowercase.
+ */
 export function registerSecretsInHost(host: string): void {
   for (const label of host.match(/[\w-]{43,}/g) ?? []) if (isKeyShaped(label)) registerSecret(label.toLowerCase())
 }
@@ -129,7 +138,7 @@ function hideSecretProperties(error: Error): void {
 }
 
 function redactAfterScheme(scheme: string, rest: string): string {
-  // Messages that explain the format of a URL use this placeholder.
+  // Keep the literal placeholder `user:password@`, which error messages use to explain the URL format.
   if (/^\[?user:password@/.test(rest)) return rest
   // Passwords often contain an unescaped `/`, `?` or `@`, so the login extends to the last `@`.
   const isPath = /^(http|ws)/.test(scheme) && /^(\[[\da-f:]+\]|[^/:@]*):\d+\//.test(rest)
@@ -147,7 +156,8 @@ function trailingPunctuation(text: string): string {
 }
 
 function redactKeys(run: string): string {
-  // A slash separates the segments of a path, unless the run is standard base64 or an Ed25519 key without its header.
+  // Check each path segment separately, unless the slashes are part of standard base64 or of an Ed25519 key without its
+  // PEM header.
   const isBase64 = /[+=]|MC4CAQAw/.test(run)
   return run.replace(isBase64 ? /.+/ : /[^/]+/g, (part) => (isKeyShaped(part) ? '…' : part))
 }
@@ -157,6 +167,7 @@ function redactKeys(run: string): string {
  * they use a single case, and job tokens are too short.
  */
 function isKeyShaped(text: string): boolean {
-  // A longer name may contain a short random part, as temporary directories do.
+  // Require more case changes in a long string, because a name may contain a short random part, as temporary
+  // directories do.
   return text.length >= 43 && (text.match(caseChangePattern)?.length ?? 0) >= (text.length > 44 ? 4 : 2)
 }

@@ -12,9 +12,9 @@ export interface SeedHint {
 
 /**
  * The outcome of recent calls to the seed function:
- * - `unlisted`: It queries a queue that doesn't list this peer.
- * - `shared`: That queue lists another live process under this peer's name.
- * - `failed`: It failed, or its first call is still in flight.
+ * - `unlisted`: The function calls `queue.peers()`, which doesn't include this peer.
+ * - `shared`: `queue.peers()` includes another live process with this peer's name.
+ * - `failed`: The function failed, or its first call is still in flight.
  */
 export type SeedResult = 'addresses' | 'empty' | 'unlisted' | 'shared' | 'failed'
 
@@ -24,7 +24,7 @@ export function publishSeedHint(hint: SeedHint): void {
   for (const listener of seedHintListeners) listener(hint)
 }
 
-/** Returns a function that removes the listener. */
+/** Subscribes to the hints that `queue.peers()` publishes. Returns a function that removes the listener. */
 export function onSeedHint(listener: (hint: SeedHint) => void): () => void {
   seedHintListeners.add(listener)
   return () => void seedHintListeners.delete(listener)

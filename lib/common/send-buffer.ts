@@ -8,7 +8,7 @@ const removedPlaceholder = new Uint8Array(0)
 export interface SendBufferOptions {
   /** Maximum total size of all messages, in bytes. */
   readonly maxBytes: number
-  /** The overhead added to each message's length. Default: 0. */
+  /** A per-message overhead in bytes, which counts toward the size limits. Default: 0. */
   readonly overheadBytes?: number
   /** The sequence number of the first message. Default: 1. */
   readonly first?: number
@@ -32,9 +32,7 @@ export class SendBuffer {
   readonly #waiters = new Set<FlushWaiter>()
   /** The sequence number of the message at index 0. */
   #baseSequence: number
-  /** Index of the oldest message. */
   #oldestIndex = 0
-  /** The index of the first unsent message. */
   #firstUnsentIndex = 0
   #bytes = 0
   #sentBytes = 0
@@ -162,7 +160,7 @@ export class SendBuffer {
     )
   }
 
-  /** Resolves all promises of {@link SendBuffer.flushed}, and keeps the messages. */
+  /** Resolves all pending {@link SendBuffer.flushed} promises, without removing any messages. */
   releaseWaiters(): void {
     for (const waiter of this.#waiters) waiter.end()
   }

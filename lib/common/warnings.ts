@@ -1,6 +1,6 @@
 /**
- * The single path for reporting losses and warnings. Each report reaches the logger, the metrics, the dashboard and the
- * process's warnings.
+ * Reports data losses and warnings. Every report goes through this module, which passes it to the logger, the metrics,
+ * the dashboard and `process.emitWarning`.
  */
 import { dropOldest } from './pure/bounded.js'
 import { errorCodes, type ErrorCode } from './errors.js'
@@ -24,18 +24,18 @@ export type LossKind =
   | 'messages'
   | 'files'
 
-/** A loss or a warning. */
+/** A report of lost data or work, or a warning. */
 export interface Report {
   readonly code: ErrorCode
-  /** Reports with the same subject and code are combined into one log line. */
+  /** The deduplication key. Reports with the same subject and code are combined into one log line. */
   readonly subject: string
   /** What has happened. Other peers and the dashboard see this text too. */
   readonly cause: string
   /** What the user can do. May be absent if the cause states the rule that was broken. */
   readonly remedy?: string | undefined
   /**
-   * If set, the report is a loss. A warning is logged once, whereas losses are logged until the counts add up to
-   * everything lost.
+   * What was lost, or undefined if the report is only a warning. A warning is logged once. Repeated losses are
+   * aggregated and logged again, so that the logged counts add up to the total.
    */
   readonly lossKind?: LossKind | undefined
   /** The number of things lost. Default: 1. */
@@ -52,30 +52,36 @@ export interface Report {
 
 /** Receives reports on behalf of one peer. */
 export interface ReportSink {
-  /** Called for each report. */
+  /** Called for every report, without throttling, to update the metrics. */
   recordReport(report: Report): void
-  /** Called at a limited rate. The report's count includes all reports for that subject since it was last logged. */
+  /**
+   * Called at a throttled rate to log a report. Its `count` includes all reports with the same `subject` since the last
+   * such call.
+   */
   log(report: Report): void
 }
 
 /** After a loss is logged, additional losses with the same subject are aggregated for this long. */
 export const throttleWindowMs = 10_000
 /**
- * Maximum number of subjects that are logged individually per `throttleWindowMs`. Additional subjects share one line
- * per code.
+ * Maximum number of distinct `subject` values that are logged individually per `throttleWindowMs`. Any other reports
+ * share one log line per error code.
  */
 const maxSubjects = 100
 /** Maximum number of warnings remembered for deduplication. Beyond it, warnings can repeat. */
 const maxRememberedWarnings = 1_000
 
-/** Subjects of the warnings that this process has printed. */
+/** The `subject` of each warning that this process has printed, so that none is printed twice. */
 const printedSubjects = new Set<string>()
 
 /** Deduplicates and throttles the reports of one peer, or the reports that don't belong to any peer. */
 export class Reporter {
   readonly #clock: Clock
   readonly #sink: ReportSink
-  /** The subjects logged in the current throttle window, each with the aggregate of its reports since then. */
+  /**
+   * Maps each key that was logged in the current throttle window to the aggregate of the reports that have been held
+   * back since, if any.
+   */
   readonly #throttledReports = new Map<string, Report | undefined>()
   readonly #loggedWarnings = new Set<string>()
   #windowEndsAt = -Infinity
@@ -152,7 +158,10 @@ export class Reporter {
 
 /** The sinks of this process's running peers that use the real clock. */
 const peerSinks = new Set<ReportSink>()
-/** Reports kept for the next peer that starts, because they may concern that peer's options. */
+/**
+ * Reports made while no peer was running, with their times. They are passed to the next peer that starts, because they
+ * may concern its options.
+ */
 const earlyReports = new Map<Report, number>()
 const maxEarlyReports = 20
 

@@ -34,8 +34,8 @@ const reservedNames = new Set(['then', 'toJSON'])
 
 const definitions = new WeakMap<object, ResolvedDefinition>()
 
-// The default for `Methods` must not refer to `State`, or the compiler would fix `State` before inferring it from
-// `state: (key) => …`.
+// The default for `Methods` must not refer to `State`. If it did, TypeScript would resolve `State` too early, before
+// inferring it from `state: (key) => …`.
 /**
  * Defines an entity type. Pass the result to {@link Entities} on every peer that hosts or calls these entities.
  *

@@ -69,7 +69,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #shutdown: LayerShutdown
   readonly #unregister: () => void
   readonly #unobserve: () => void
-  /** Undefined while the peer isn't running, or if it doesn't host this type. */
+  /** This peer's host for the entity type. Undefined while the peer isn't running, or if it doesn't host this type. */
   #host: EntityHost | undefined
   #isHosting: boolean
   #withdrawal: Promise<void> | undefined

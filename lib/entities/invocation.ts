@@ -10,8 +10,9 @@ import type { EntityCall } from './types.js'
 const emptyArray: readonly never[] = []
 
 /**
- * One operation on an entity, from the moment it arrives: a method call, a hook, opening a keep-open entity or an admin
- * deletion. Any calls that it makes are nested in it, and its changes take effect only if it succeeds.
+ * One operation on an entity, from the moment it arrives. It is a method call, a hook, the opening of an entity that
+ * has `keepOpen()` in effect, or a deletion with `Entities.delete`. Any calls that it makes inherit its deadline and
+ * cancellation, and its changes take effect only if it succeeds.
  */
 export class Invocation implements HandlerContext, CallTimes {
   readonly action: EntityFunction | 'keep' | 'delete'
@@ -29,7 +30,7 @@ export class Invocation implements HandlerContext, CallTimes {
   hasThrown = false
   isAborted = false
   nestedCalls: HandlerContext['nestedCalls']
-  /** Assigned when the invocation first calls an entity. */
+  /** The ID used to detect call cycles. It is assigned when this invocation first calls an entity. */
   id: string | undefined
   /**
    * Starts the trace. It isn't called until the method starts, because a waiting invocation may still move to another
@@ -43,7 +44,10 @@ export class Invocation implements HandlerContext, CallTimes {
   onLoad: (() => void) | undefined
   /** The invocation's copy of the state, which is created on first access. */
   stateCopy: { value: unknown } | undefined
-  /** The copy given to code that ran during the invocation, but outside its async context. */
+  /**
+   * A separate copy of the state for code that ran during this invocation but outside its async context, such as a
+   * timer.
+   */
   outOfContextState: OutOfContextState | undefined
   /** The encoded initial state, which is set once the invocation has deleted the stored state. */
   initial: Uint8Array | undefined

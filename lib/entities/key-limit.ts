@@ -1,7 +1,7 @@
 /**
- * A limit that all keys of an entity type share, but that one hot key can't exhaust for the others. Below the limit,
- * any key gets what it asks for. Above it, each key gets an equal share of what remains of a reserve that is as large
- * as the limit.
+ * A limit that all keys of an entity type share, but that one hot key can't exhaust for the others. While the total is
+ * below the limit, any key can acquire more. Above the limit, there is a reserve of the same size, and each key may
+ * hold at most an equal share of what is left of that reserve.
  */
 export class KeyLimit {
   total = 0

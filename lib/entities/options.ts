@@ -9,8 +9,8 @@ import type { EntitiesOptions, EntityCallOptions, EntityKeysOptions, ListenOptio
 const maxKeyBytes = 512
 export const maxPageKeys = 1_000
 /**
- * The highest allowed `maxStateBytes`. An engine value holds up to 768 KiB, which must also cover the fields stored
- * with the state.
+ * The highest allowed `maxStateBytes`. A queue engine can store values of up to 768 KiB, which must also hold the
+ * metadata stored with the state.
  */
 const maxStateBytes = 760 << 10
 

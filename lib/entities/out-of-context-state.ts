@@ -9,11 +9,12 @@ const mutatorNamePattern = /^(set.*|add|delete|clear|pop|shift|splice|sort|rever
  * must not see the method's changes, or a callback that the method awaits, whose changes must not be silently lost. The
  * copy therefore detects writes.
  *
- * A frozen copy would silently ignore writes from non-strict code, and a proxy can't be cloned.
+ * Freezing the copy wouldn't work, because writes from non-strict code would be silently ignored. Neither would a
+ * `Proxy`, because it can't be cloned.
  */
 export class OutOfContextState {
   readonly value: unknown
-  /** Whether this copy was missing one of the method's changes when the other code accessed it. */
+  /** Whether code has accessed this copy while it lacked a change that the running method had made to its own copy. */
   isStale = false
   #isWritten = false
   /**
@@ -26,7 +27,10 @@ export class OutOfContextState {
     this.value = value
   }
 
-  /** Whether a write has tried to undo one of the method's changes. All other writes are visible in `value`. */
+  /**
+   * Whether code has written to a part of this copy that the running method has changed in its own copy. Such writes
+   * are intercepted, whereas all other writes show up in `value`.
+   */
   get isWritten(): boolean {
     const isRemoved = ([object, names]: [object, Set<string>]) =>
       [...names].some((name) => !Object.hasOwn(object, name))
@@ -34,8 +38,8 @@ export class OutOfContextState {
   }
 
   /**
-   * Intercepts writes to the parts that differ from the method's copy (`changed`), because writing back their old
-   * values would otherwise be undetectable.
+   * Intercepts writes to the parts of this copy that differ from the method's copy (`changed`). Otherwise, code that
+   * tried to restore an old value would leave this copy unchanged, and the write would go undetected.
    */
   watch(changed: unknown): void {
     if (!this.isWritten) this.#watch(this.value, changed)

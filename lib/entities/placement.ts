@@ -27,13 +27,18 @@ export const standbyMarker = Number.MAX_SAFE_INTEGER
  * Tracks the hosts of one entity type through gossip, and assigns each shard to one of them by rendezvous hashing.
  *
  * Hosts with different stores would have different state, so shards are assigned only to hosts of the *active store*:
- * the queue that has been in continuous use the longest. A host without a lease gets no shards, but its queue is still
- * considered to be in use. A queue whose hosts are on standby isn't in use, so it can't outrank the successor of a host
- * that has just stopped. A copy of a database is treated as a different store if the hosts of both the copy and the
- * original know their `place`.
+ * the queue that has been in continuous use the longest.
+ * - A host that has lost its lease gets no shards, but its queue is still considered to be in use.
+ * - A queue whose hosts are all on standby isn't in use. This keeps it from becoming active in place of the queue of a
+ *   host that has just stopped and is being replaced.
+ * - A copy of a database is treated as a different store if the hosts of both the copy and the original know their
+ *   database ID (`place`).
  */
 export class Placement {
-  /** This peer's name while it is finishing its work during shutdown. It keeps the shards if there is no other host. */
+  /**
+   * This peer's name while it is finishing its work during shutdown, and otherwise undefined. If there is no other
+   * host, all shards stay assigned to this peer.
+   */
   fallbackHost: string | undefined
   readonly #registry: ServiceRegistry
   readonly #services: ReturnType<typeof getServiceNames>
@@ -64,7 +69,10 @@ export class Placement {
     return this.#registry.endpoints(this.#services.calls)
   }
 
-  /** The ID of the queue whose hosts are assigned shards, unless all of them are on standby. */
+  /**
+   * The ID of the active store, which is the queue that has been in use the longest. Shards are assigned to its hosts,
+   * except those on standby.
+   */
   get store(): string {
     this.#refreshHosts()
     return this.#activeStoreId
@@ -76,13 +84,19 @@ export class Placement {
     return this.#hosts.size > 0
   }
 
-  /** The earliest `since` among the live hosts that use the active store, or `Infinity` if there are none. */
+  /**
+   * The earliest time since which a live host reports that the active store has been in use, or `Infinity` if no live
+   * host uses that store.
+   */
   get since(): number {
     const adverts = this.endpoints.map(parseHostAdvertisement)
     return Math.min(...adverts.filter((each) => this.usesActiveStore(each)).map(({ since }) => since))
   }
 
-  /** Whether a host uses the active store. Only such hosts are assigned shards. */
+  /**
+   * Whether a host uses the active store (the queue that has been in use the longest). Only such hosts are assigned
+   * shards.
+   */
   usesActiveStore({ store, place }: HostAdvertisement): boolean {
     return store === this.store && mayBeSameDatabase(place, this.#databaseId)
   }
@@ -143,12 +157,13 @@ export class Placement {
 export interface HostAdvertisement {
   readonly store: string
   /**
-   * Distinguishes copies of a database from each other. Empty if it is unknown, as it is for hosts on release 1.2.0.
+   * The database ID, which distinguishes copies of a database from each other. Empty if it is unknown, as it is for
+   * hosts on release 1.2.0.
    */
   readonly place: string
   /**
-   * When the store came into use, as Unix time in milliseconds. A host adopts this value from earlier hosts, so it
-   * survives a deploy.
+   * When the store came into use, as Unix time in milliseconds. A new host copies this value from the existing hosts,
+   * so it survives a rolling deploy.
    */
   readonly since: number
   /** Whether the host accepts shards. */

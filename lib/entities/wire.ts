@@ -4,8 +4,9 @@ import { entityServicePrefix } from '../work/routing/entity-stats.js'
 import type { ErrorRecord } from '../work/wire/error-record.js'
 
 /**
- * Returns the internal service names for an entity type. `calls` receives all messages. `hosts` receives none and only
- * marks the peer as a host: the peer advertises it once it has a store, and withdraws it before handing off its shards.
+ * Returns the names of an entity type's two internal services. The `calls` service receives all messages. The `hosts`
+ * service receives none, and only marks the peer as a host: the peer advertises it once its store is ready, and
+ * withdraws it before handing off its shards.
  */
 export function getServiceNames(type: string): { readonly calls: string; readonly hosts: string } {
   return { calls: entityServicePrefix + type, hosts: `\0entity-host ${type}` }
@@ -21,8 +22,8 @@ export type TransferredState = readonly [string, number, boolean, Uint8Array]
 
 /**
  * A method call. `token` identifies one period of ownership of the shard. Once a host has rejected a call with that
- * token, it rejects all later ones too, so that no call can overtake another. `chain` lists the running calls that are
- * waiting for this one.
+ * token, it rejects all later ones too, so that no call can overtake another. `chain` lists the IDs of the running
+ * calls that are waiting for this one, and is used to detect cycles.
  */
 export type CallRequest = readonly [
   kind: typeof RequestKind.call,
@@ -43,13 +44,13 @@ export type EntityRequest =
    */
   | readonly [kind: typeof RequestKind.listen, key: string, token: number]
   /**
-   * Used without a queue, to ask whether the sender may create the shard empty. `view` is a hash of the peers that the
-   * sender is asking.
+   * Asks whether the sender may create the shard with no state. Used only without a queue. `view` is a hash of the
+   * names of the hosts that the sender knows.
    */
   | readonly [kind: typeof RequestKind.isFree, shard: number, view: number]
   /**
-   * Used without a queue, to transfer a shard's states, starting at index `at`. The response is whether they were
-   * accepted.
+   * Transfers part of a shard's states, starting at index `at` out of `total`. Used only without a queue. The response
+   * is whether they were accepted.
    */
   | readonly [
       kind: typeof RequestKind.transfer,
@@ -60,8 +61,8 @@ export type EntityRequest =
       states: TransferredState[],
     ]
   /**
-   * Lists keys. The response is an `EntityReply` with the next stored keys, which is empty if the host has the other
-   * kind of store.
+   * Lists stored keys. The response is an `EntityReply` with up to `limit` keys that follow `after`. The list is empty
+   * if `isInMemory` doesn't match how the host stores its state.
    */
   | readonly [kind: typeof RequestKind.keys, after: string, limit: number, isInMemory: boolean]
 

@@ -7,11 +7,14 @@ import { pickAncestry, type FileRecord, type FileVersion, hashContents, pickPerm
 export interface BaseVersion extends FileVersion {
   /** The file's actual permissions on this disk, which can differ because some file systems don't store permissions. */
   readonly onDisk?: Permissions | undefined
-  /** The directory in which the file was synced. Journals written by 1.2.0 don't include it. */
+  /**
+   * The identity of the directory that contained the file when it was synced. Journals written by 1.2.0 don't include
+   * it.
+   */
   readonly home?: DirectoryIdentity | undefined
   /**
-   * Whether a file from a different directory wins over this version regardless of its age, as in a rollback. True for
-   * a version that came with its directory, and for a local creation or deletion.
+   * Whether this version loses to an older file if its directory is swapped for a different one, as in a rollback. True
+   * if the version itself arrived through a directory swap, or is a local creation or deletion.
    */
   readonly yields?: boolean | undefined
 }
@@ -54,8 +57,8 @@ export class BaseVersions {
   }
 
   /**
-   * Fills in the hash of an entry written by 1.2.0. The matching version is found by timestamp, because that release
-   * set each synced file's mtime to its version's timestamp.
+   * Fills in the missing hash of a journal entry written by release 1.2.0. That release set each synced file's mtime to
+   * its version's timestamp, so the hash comes from the remote record or local file with the same timestamp.
    */
   async upgrade(name: string, file: FileOnDisk | undefined, remote: () => FileRecord | undefined): Promise<void> {
     const base = this.get(name)

@@ -5,7 +5,7 @@ import { type FileVersion, isNewer, type Lineage } from './record.js'
 export interface DiskState {
   /** The hash of the file's contents, or `''` if its deletion was observed. */
   readonly hash: string
-  /** If the file has changed, the time of the change, in Unix ms. */
+  /** When the file was changed, in Unix ms. Relevant only if it differs from the last synced version. */
   readonly time: number
   /** Whether the permissions differ from those of the last synced version. */
   readonly hasNewMode: boolean
@@ -17,17 +17,19 @@ export type SyncAction =
   /** Apply the remote version to the disk. If there is a conflict, save the local contents first. */
   | { readonly kind: 'take'; readonly isConflict: boolean }
   /**
-   * Publish the file on disk as a new version with this timestamp. `remote` is `included` if the remote version is
-   * treated as an ancestor. It is `lost` if the remote version loses a conflict that its own peer can't detect, in
-   * which case this peer must save a copy.
+   * Publish the file on disk as a new version with this timestamp. `remote` says what happens to the remote version:
+   * - `included`: It is recorded as an ancestor of the new version.
+   * - `lost`: It loses a conflict that the peer that wrote it can't detect, so this peer must save a copy of it.
    */
   | { readonly kind: 'share'; readonly time: number; readonly remote?: 'included' | 'lost' }
 
 /**
- * Chooses an action based on the last synced version, the file on disk, and the newest version from other peers.
+ * Chooses an action based on the last synced version (`base`), the file on disk, and the newest version from other
+ * peers.
  *
- * A version's timestamp is always later than those of its ancestors. The latest timestamp therefore wins everywhere,
- * including on earlier releases, and ancestry is needed only to tell whether the winner had seen the loser.
+ * A version's timestamp is always later than those of its ancestors. The latest timestamp therefore wins on every peer,
+ * including those on earlier releases. Ancestry is needed only to detect conflicts, in which the winning version
+ * doesn't descend from the losing one.
  *
  * @param disk undefined if the file is missing but its deletion wasn't observed
  */
@@ -42,7 +44,7 @@ export function decideSyncAction(
   const after = (version: FileVersion | undefined): number => Math.max(disk.time, (version?.time ?? -Infinity) + 1)
   if (!incoming) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : noAction
   if (incoming.hash === disk.hash && !disk.hasNewMode) return applyRemoteAction
-  // The remote version has the contents that this side started from, so only this side has changed.
+  // If the remote version has the contents that the local version was based on, only the local side has changed.
   const isOneSided = incoming.hash === base?.hash || (!isEdited && isSupersededBy(incoming, base))
   if (isOneSided) return { kind: 'share', time: after(incoming), remote: 'included' }
   const time = after(base)
@@ -55,28 +57,36 @@ export function decideSyncAction(
   return { kind: 'take', isConflict: !isKept && (isEdited || !descendsFrom(incoming, base)) }
 }
 
-/** A placeholder hash for contents that this directory has never held. It sorts before every real hash. */
+/**
+ * A placeholder hash for a version that was synced in a different directory at the same path, so its contents were
+ * never in the current directory. It sorts before every real hash.
+ */
 export const foreignHash = '!'
 
 /**
- * Returns a substitute for a base version that was synced in a different directory, and so can't show whether the file
- * changed locally. The substitute has no ancestors, so the file conflicts with the synced version and the loser is
- * saved. If `yields` is set, the file wins even if its timestamp is earlier.
+ * Returns a substitute for the last synced version of a file whose directory has been swapped, for example by a
+ * remount. The real version can't show whether the file changed locally. The substitute has no ancestors, so the local
+ * file conflicts with the synced version, and a copy of the loser is saved. If `yields` is set, the local file wins
+ * even if its timestamp is earlier.
  */
 export function toForeignBase({ time }: FileVersion, { yields }: { yields?: boolean | undefined } = {}): FileVersion {
   return { time: yields ? time : -1, hash: foreignHash }
 }
 
 /**
- * Whether a file from a different directory, such as a restored backup, loses to a version that was created without
- * knowledge of it. The file may already have been published, because other peers offer their version only in response.
+ * Whether a local file that came from a swapped directory, such as a restored backup, should lose to a remote version
+ * that doesn't descend from it. This also applies if the local file has already been published, because other peers
+ * publish their own version only after they see it.
  */
 export function isPresumedStale(base: FileVersion | undefined, hash: string, remote: FileVersion): boolean {
   if (!base || hash === '' || hash === remote.hash) return false
   return base.hash === foreignHash || (base.replaced === foreignHash && base.hash === hash && !hasSeen(remote, base))
 }
 
-/** Maximum number of editors in a lineage. The oldest are dropped first, which at worst causes a spurious conflict. */
+/**
+ * Maximum number of editors in a lineage (a version vector). The oldest are dropped first, which at worst causes a
+ * spurious conflict.
+ */
 export const maxLineageEditors = 32
 
 /** Returns the lineage for a new version written by `editor`. */
@@ -91,7 +101,8 @@ export function mergeLineage(editor: string, time: number, parents: readonly (Li
 /** Whether a later version descends from the contents of `base`. */
 function descendsFrom(incoming: FileVersion, base: FileVersion | undefined): boolean {
   if (incoming.replaced === base?.hash) return true
-  // A version synced by an earlier release doesn't appear in any lineage, so only its hash can prove that it was seen.
+  // A version synced by an earlier release doesn't appear in any lineage, so only the hash comparison above can prove
+  // that `incoming` descends from it.
   return base?.seen === undefined ? incoming.seen === undefined : hasSeen(incoming, base)
 }
 
@@ -105,9 +116,7 @@ export function hasSeen({ seen }: FileVersion, base: FileVersion | undefined): b
   return editor === undefined || (seen[editor] ?? -Infinity) >= at
 }
 
-/**
- * Whether `base` has already replaced the incoming version's contents, even though that version's timestamp is later.
- */
+/** Whether the incoming version only has the old contents that `base` replaced, even though its timestamp is later. */
 function isSupersededBy(incoming: FileVersion, base: FileVersion | undefined): boolean {
   if (incoming.replaced === foreignHash) return false
   return (

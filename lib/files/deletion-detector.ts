@@ -12,7 +12,7 @@ export interface HiddenFile {
   readonly kind: 'unknown'
   /** The symlink or directory that hides the file. The empty string means the root. */
   readonly at: string
-  /** The rest of an error message that starts with the name in `at`, such as `shows no file`. */
+  /** Why the file isn't visible, phrased to follow the name in `at`, such as `appears to have no files`. */
   readonly reason: string
 }
 
@@ -21,10 +21,13 @@ interface LastKnownLocation {
   /** The identity of each directory from the root down to the file. */
   readonly dirs: readonly string[]
   /**
-   * The device number of the file's directory. The file's own isn't used, because it differs on an overlay file system.
+   * The device number of the file's directory. The file's own device number isn't used, because it differs from the
+   * directory's on an overlay file system.
    */
   readonly device: bigint | undefined
-  /** Set for a symlink: its contents, its target's real path, and the identity of the target's directory. */
+  /**
+   * Set if the file is a symlink: the link's text, its target's real path, and the identity of the target's directory.
+   */
   readonly link: { readonly text: string; readonly target: string; readonly dir: string } | undefined
   /** Whether the operating system has since reported the removal of this exact name. */
   isUnlinked: boolean
@@ -43,7 +46,10 @@ interface LastKnownLocation {
  */
 export class DeletionDetector {
   readonly #tree: WatchedTree
-  /** Bounded by the number of files, because callers {@link untrack} the deleted ones. */
+  /**
+   * The last known location of each file. Bounded by the number of files, because callers {@link untrack} deleted
+   * files.
+   */
   readonly #locations = new Map<string, LastKnownLocation>()
 
   constructor(tree: WatchedTree) {
@@ -106,8 +112,8 @@ export class DeletionDetector {
 
   /**
    * Lists the files at or below `name` that exist or may exist. An entry that ends in `/` covers everything in that
-   * directory. Receivers compare their copies with this list, because a new process doesn't know which files existed
-   * earlier.
+   * directory. Receivers detect deletions by comparing their copies with this list, because a restarted sender doesn't
+   * know which files existed earlier.
    */
   async listNames(name: string): Promise<string[]> {
     if (this.#tree.singleFileName !== undefined) return [this.#tree.singleFileName]
@@ -116,7 +122,7 @@ export class DeletionDetector {
     return names
   }
 
-  /** Appends to `names` recursively, and resolves to whether any file was found. */
+  /** Recursively appends the entries for {@link listNames} to `names`, and resolves to whether any file was found. */
   async #collectNames(name: string, names: string[]): Promise<boolean> {
     let hasFile = false
     try {
@@ -133,7 +139,7 @@ export class DeletionDetector {
         if (entry.isFile() || (await this.#collectNames(child, names))) hasFile = true
       }
     } catch {
-      // The watcher reports the error. The name could be either a file or a directory.
+      // The watcher reports the error. The name could be either a file or a directory, so list it as both.
       if (name !== '') names.push(name)
     }
     if (!hasFile) names.push(`${name}/`)
@@ -164,7 +170,10 @@ export class DeletionDetector {
     return { kind: 'present' }
   }
 
-  /** Stops at the first file, so that the cost of a deletion doesn't grow with the size of its directory. */
+  /**
+   * Whether a directory tree contains any file. Stops at the first one, so that the cost of a deletion doesn't grow
+   * with the size of its directory.
+   */
   #containsFile(dir: string): boolean {
     const entries = opendirSync(this.#path(dir))
     try {
@@ -174,7 +183,7 @@ export class DeletionDetector {
         try {
           if (this.#isFile(name) || (this.#walkPath(name).stats?.isDirectory() && this.#containsFile(name))) return true
         } catch {
-          // An unreadable entry, such as lost+found, proves nothing.
+          // Skip an unreadable entry, such as lost+found, because it doesn't show that the directory contains files.
         }
       }
       return false

@@ -1,5 +1,6 @@
 /**
- * Identifies the directory at a path. What is known about a file is valid only for the directory it was observed in.
+ * Detects when the directory at a path is swapped for another, for example by a mount. A file's sync state is valid
+ * only for the directory in which the file was observed.
  */
 import { type Stats, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -31,15 +32,18 @@ export function identifyParentDir(root: string, name: string, maxDepth = Infinit
   return undefined
 }
 
-/** Device numbers can change after a reboot, so they are compared only if there is no creation time. */
+/**
+ * Whether two identities refer to the same directory. Device numbers can change after a reboot, so they are compared
+ * only if there is no creation time.
+ */
 export function isSameDirectory(a: DirectoryIdentity | undefined, b: DirectoryIdentity | undefined): boolean {
   return a !== undefined && a.inode === b?.inode && a.bornAt === b.bornAt && (a.bornAt > 0 || a.device === b.device)
 }
 
 /**
- * Whether `now` is a different directory that may have missed the changes made in `before`, such as a remounted volume.
- * A directory created after those changes on the same file system is instead a deliberate replacement, for example by a
- * build.
+ * Whether `now` is a different directory that may be missing the changes made in `before`, such as a remounted volume.
+ * Returns false if `now` was created on the same file system after those changes, because it is then a deliberate
+ * replacement, for example by a build.
  */
 export function isForeignDirectory(now: DirectoryIdentity | undefined, before: DirectoryIdentity | undefined): boolean {
   if (!now || !before || isSameDirectory(now, before)) return false

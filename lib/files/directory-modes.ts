@@ -8,7 +8,8 @@ const defaultDirMode = 0o755
 interface KnownMode {
   readonly mode: number
   /**
-   * `found` if the mode was already there, `made` if this object set it, or `changed` if the user has since changed it.
+   * Where the mode came from: `found` if it was already there, `made` if this peer set it, or `changed` if the user has
+   * since changed it.
    */
   readonly by: 'found' | 'made' | 'changed'
 }
@@ -24,7 +25,7 @@ export function ancestorModes(root: string, name: string): number[] {
  */
 export class DirectoryModes {
   readonly #root: string
-  /** Keyed by path. Bounded by the number of directories. */
+  /** The last known mode of each directory, keyed by path. Bounded by the number of directories. */
   readonly #knownModes = new Map<string, KnownMode>()
 
   constructor(root: string) {
@@ -53,14 +54,15 @@ export class DirectoryModes {
   }
 
   /**
-   * Restricts the permissions of a file's ancestor directories. A restriction is lifted only if the sending peer has
-   * lifted it since `before`.
+   * Restricts the permissions of a file's ancestor directories to the sender's modes, `wanted`. Permissions are added
+   * only if the sender has added them since the previous version, whose modes are `before`.
    */
   apply(name: string, wanted: readonly number[], before: readonly number[] = []): void {
     if (process.platform === 'win32') return
     for (const [depth, path] of ancestorPaths(this.#root, name).entries()) {
       const stats = lstatSync(path)
-      // Otherwise, two peers that can't apply each other's change would keep republishing their own forever.
+      // Forget the local mode change. Otherwise, two peers that can't apply each other's mode would keep republishing
+      // their own forever.
       if (this.#knownModes.get(path)?.by === 'changed')
         this.#knownModes.set(path, { mode: readDirMode(path), by: 'found' })
       const allowed = (wanted[depth] ?? defaultDirMode) | 0o700

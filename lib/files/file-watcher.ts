@@ -32,7 +32,7 @@ export interface FileWatcherOptions {
   /** Whether the watcher may create a temporary file in the root to find out whether the root was recreated. */
   readonly mayProbe?: boolean
   /**
-   * Called when a file was created, changed or deleted, and has then been stable for `settleMs`.
+   * Called when a file has settled: it was created, changed or deleted, and then stayed unchanged for `settleMs`.
    *
    * @param deletedAt if the file is missing, when the watcher noticed its last change, in Unix ms
    */
@@ -50,7 +50,7 @@ interface UnsettledFile {
   checks: number
   /** When the last change was noticed, in Unix ms. */
   changedAt: number
-  /** Whether an event arrived during the check, in which case the check may have read an outdated state. */
+  /** Whether a file system event arrived while the file was being checked, so the result may be outdated. */
   isStale: boolean
   cancel: (() => void) | undefined
 }
@@ -63,17 +63,20 @@ interface UnsettledFile {
  * path is repointed.
  */
 export class FileWatcher {
-  /** Determines whether a file that was reported as missing was actually deleted. */
+  /** Determines whether a missing file was actually deleted, or is only hidden, for example by an unmounted volume. */
   readonly deletionDetector: DeletionDetector
   readonly #tree: WatchedTree
   readonly #options: FileWatcherOptions
   readonly #pollTimer: NodeJS.Timeout
   #settleMs: number
-  /** Like the other collections here, this is bounded by the number of files. */
+  /**
+   * The files that have changed recently and haven't been reported yet. Like the other collections here, this is
+   * bounded by the number of files.
+   */
   readonly #unsettledFiles = new Map<string, UnsettledFile>()
   /** The last reported state of each file, and of each symlinked directory. */
   readonly #settledStates = new Map<string, FileState>()
-  /** The names that `open` or `close` is waiting for. */
+  /** The files that must be checked before `open` or `close` can resolve. */
   readonly #awaitedNames = new Set<string>()
   #onAllSettled: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
@@ -82,9 +85,12 @@ export class FileWatcher {
   #rootStats: Stats | undefined
   /** Whether the root has ever had a real birthtime, meaning one that is neither 0 nor equal to its ctime. */
   #hasBirthTime = false
-  /** Unlike the tree's watchers, the guard survives scans and stays open until `close` has finished. */
+  /**
+   * Detects replacement of the root directory. Unlike the tree's watchers, it isn't recreated by a scan, and stays open
+   * until `close` has finished.
+   */
   #rootGuard: RootGuard | undefined
-  /** The value of {@link WatchedTree.eventCount} when the guard was created. */
+  /** The value of {@link WatchedTree.eventCount} when `#rootGuard` was created. */
   #eventCountAtGuardStart = 0
   #lastRootCheck: Promise<void> = Promise.resolve()
   #isPolling = false
@@ -119,7 +125,7 @@ export class FileWatcher {
     return self
   }
 
-  /** Returns the reported files below `name`, or an empty array if it isn't a directory. */
+  /** Returns the previously reported files under the directory `name`, or an empty array if it isn't a directory. */
   filesBelow(name: string): string[] {
     return [...this.#tree.namesBelow(name)].filter((below) => this.#settledStates.has(below))
   }
@@ -145,7 +151,9 @@ export class FileWatcher {
     return false
   }
 
-  /** Reports a name once it has settled, even if there is no file system event for it. */
+  /**
+   * Starts checking a file, even if there was no file system event for it, and reports the file once it stops changing.
+   */
   scheduleCheck(name: string): void {
     if (this.#phase !== 'closed' && !this.#unsettledFiles.has(name)) this.#startChecking(name)
   }
@@ -216,7 +224,7 @@ export class FileWatcher {
       let oldGuard: RootGuard | undefined
       try {
         const base = await realpath(tree.rootPath)
-        // Renew the guard before the stat, so that the new guard notices any replacement that the stat misses.
+        // Create a new root guard before calling `stat`, so that it notices any replacement that `stat` misses.
         if (this.#mayRootBeReplaced) oldGuard = this.#renewGuard(base)
         const root = await stat(join(base, sep))
         this.#hasBirthTime ||= root.birthtimeMs > 0 && root.birthtimeMs !== root.ctimeMs
@@ -251,30 +259,34 @@ export class FileWatcher {
   }
 
   /**
-   * A new directory can reuse the old one's inode, leaving only the birthtime different. But the same directory's
-   * birthtime can also change, because some systems report the ctime instead, and overlay file systems copy
-   * directories. A different birthtime is therefore trusted only together with another sign of a change.
+   * Whether the root is still the same directory, given that its inode is unchanged. A new directory can reuse the old
+   * inode, so that only the birthtime differs. However, a directory's birthtime can also change, because some systems
+   * report the ctime instead, and overlay file systems copy directories. A different birthtime therefore indicates a
+   * replacement only if there is another sign of a change.
    */
   #isSameRoot(before: Stats, now: Stats, hadEvent: boolean): boolean {
     if (now.birthtimeMs === before.birthtimeMs) return true
-    // The mode is compared too, because this check can run before the event arrives.
+    // Also compare the mode, because this check can run before the file system event arrives.
     if (hadEvent || now.mode !== before.mode) return false
     return !(this.#mayHaveMissedEvents && this.#hasBirthTime)
   }
 
   /**
-   * Without birthtimes, a new directory can have the same stats as the old one, and only a probe file can distinguish
-   * them. Probing can disturb other programs, so it is done only if a file is missing. Resolves to undefined if the
-   * result is inconclusive.
+   * Uses a temporary probe file to determine whether the root is still the same directory. This is needed on file
+   * systems without birthtimes, where a new directory can have the same stats as the old one. Probing can disturb other
+   * programs, so it is done only if a file is missing. Resolves to undefined if the probe is skipped or inconclusive.
    */
   async #probeRoot(oldGuard: RootGuard | undefined): Promise<boolean | undefined> {
     if (!oldGuard || this.#hasBirthTime || !this.deletionDetector.hasMissingFile) return undefined
     return this.#rootGuard?.isSameAs(oldGuard)
   }
 
-  /** Whether the guard has seen an event for the root, or may have missed one. */
+  /**
+   * Whether the root may have been replaced, because the root guard has seen a file system event for it or may have
+   * missed one.
+   */
   get #mayRootBeReplaced(): boolean {
-    // While closing, a pending event would arrive too late.
+    // While closing, assume that it was replaced, because a pending file system event would arrive too late.
     if (this.#phase === 'closing') return true
     return (
       this.#rootGuard?.hadEvent === true ||
@@ -282,7 +294,7 @@ export class FileWatcher {
     )
   }
 
-  /** Returns the previous guard, which the caller must close. */
+  /** Replaces the root guard with a new one. Returns the previous guard, which the caller must close. */
   #renewGuard(base: string): RootGuard | undefined {
     const old = this.#rootGuard
     const isNeeded = this.#options.mayProbe === true && process.platform === 'linux' && this.#phase !== 'closed'
@@ -328,9 +340,9 @@ export class FileWatcher {
   }
 
   /**
-   * Checks a file repeatedly until two consecutive checks find the same state. During the first scan, an old enough
-   * mtime is sufficient. Later it isn't, because a file that is being truncated can be empty and still have its old
-   * mtime.
+   * Checks a file repeatedly until two consecutive checks find the same state, and then reports it. During the first
+   * scan (`trustsAge`), a file whose mtime is at least `settleMs` old is reported immediately. That isn't safe later,
+   * because a file that is being truncated can be empty and still have its old mtime.
    */
   async #checkUntilSettled(name: string, unsettled: UnsettledFile, trustsAge = false): Promise<void> {
     unsettled.isStale = false
@@ -374,7 +386,7 @@ export class FileWatcher {
     this.#options.onError(new TelepathineError('ERR_BUSY', message))
   }
 
-  /** Resolves to undefined if the file is missing or can't be accessed. */
+  /** Reads a file's metadata. Resolves to undefined if the file is missing or can't be accessed. */
   async #readState(name: string): Promise<FileState | undefined> {
     const stats = await this.#tree.stat(name).catch(() => undefined)
     if (!stats) return undefined

@@ -2,24 +2,25 @@ import { hostname } from 'node:os'
 import type { PeerPort } from '../peer/port.js'
 import { hashContents } from './record.js'
 
-/** The status of a name in a listing. */
+/** The status of a file or directory in a {@link Listing}. */
 export const ListingStatus = {
-  /** The input has deleted a file that a departed peer still publishes. */
+  /** The `FileInput` has deleted the file, but a departed peer's keys still include it. */
   deleted: 0,
   /**
    * The file exists, even if it can't be published. A name that ends in `/` is a directory whose contents are unknown.
    */
   present: 1,
   /**
-   * A directory that was found empty but now has files. This implies nothing about files from earlier runs. Release
-   * 1.2.0 ignores this value, whereas `present` would make it ignore every deletion in the directory.
+   * A directory that was empty when first seen but now has files, so files from earlier runs may still exist on an
+   * unmounted volume. Release 1.2.0 ignores this value, whereas `present` would make it ignore every deletion in the
+   * directory.
    */
   partial: 2,
 } as const
 
 /** Identifies one run of a {@link FileInput}. */
 export interface Origin {
-  /** A hash of the `source` option, which is the same for inputs that replace each other. */
+  /** A hash of the `source` option. A `FileInput` replaces earlier ones that have the same value. */
   readonly source: string
   /** A hash of the input's path. */
   readonly pathHash: string
@@ -33,7 +34,7 @@ export function parseOrigin(text: string | undefined): Origin | undefined {
   return source === undefined || pathHash === undefined ? undefined : { source, pathHash, since: Number(since) }
 }
 
-/** Returns the prefix shared by the advert keys of all listings for a key prefix. */
+/** Returns the common prefix of the advertisement keys of all listings that use the given `keyPrefix` option. */
 export function listingKeyPrefix(keyPrefix: string): string {
   return `files ${shortHash(keyPrefix)} `
 }
@@ -43,18 +44,19 @@ export function shortHash(text: string, length = 12): string {
   return hashContents(Buffer.from(text)).slice(0, length).replaceAll('/', '_').replaceAll('+', '-')
 }
 
-/** One peer's listings. Like the keys of the files, they outlive their inputs. */
+/** One peer's listings. Like the published files, a listing remains after its `FileInput` has closed. */
 class PeerListings extends Map<string, Listing> {}
 
 /**
- * Publishes the names of the files in a {@link FileInput}'s directory, as adverts on its peer.
+ * Publishes the names of the files in a {@link FileInput}'s directory, as advertisements (internal per-peer keys).
  *
- * A file's key also disappears when its peer restarts, or when it exceeds a receiver's limit. Receivers therefore treat
- * a file as deleted only if it is missing from a complete listing.
+ * A missing file key doesn't prove a deletion, because the key also disappears when its peer restarts, or when it
+ * exceeds a receiver's limit. Receivers therefore treat a file as deleted only if it is missing from a complete
+ * listing.
  *
- * Each name has its own advert, `files <prefix> <origin> <hash>`, whose value is a {@link ListingStatus} byte followed
- * by the name. After the first scan, an advert without a hash marks the listing as complete. Changing a file doesn't
- * rewrite its advert, because that would move the advert after the marker in the log.
+ * Each name has its own advertisement, `files <prefix> <origin> <hash>`, whose value is a {@link ListingStatus} byte
+ * followed by the name. After the first scan, an advertisement without a hash marks the listing as complete. Changing a
+ * file doesn't rewrite its advertisement, because that would move it after the completion marker in the peer's log.
  */
 export class Listing {
   /** The {@link Origin}, encoded as a string. */
@@ -84,7 +86,7 @@ export class Listing {
   }
 
   /**
-   * Publishes an entry, or removes it if `listed` is undefined.
+   * Publishes the status of a file or directory, or removes its entry if `status` is undefined.
    *
    * @throws TelepathineError `ERR_TOO_LARGE`
    */

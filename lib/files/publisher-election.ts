@@ -4,12 +4,13 @@ import { type FileVersion, isNewer, parseRecord } from './record.js'
 import { isStoppedError } from './share.js'
 
 /**
- * How long each higher-ranked peer is given to take over a file. The wait is limited because that peer may not have the
- * file.
+ * How long to wait, per peer that sorts earlier by name, for one of those peers to start publishing a file that has no
+ * publisher. The wait is limited because they may not have the file.
  */
 const takeoverDelayMs = 2_000
 /**
- * On `close`, a record newer than this stays published for this long, because it may not have reached other peers yet.
+ * On `close`, a file record that was published less than this long ago stays published for this much longer, because it
+ * may not have reached other peers yet.
  */
 const lingerMs = 60_000
 
@@ -19,7 +20,7 @@ export interface ElectionContext {
   isSyncing(peer: string): boolean
   /** Whether a peer publishes this version and hasn't closed its `FileSync`. */
   publishes(peer: string, name: string, version: FileVersion): boolean
-  /** Called when higher-ranked peers have had their time to take over a file, so that the election can be run again. */
+  /** Called when no peer has taken over a file within the takeover delay, so that the election can be run again. */
   onWaitExpired(name: string): void
 }
 
@@ -34,7 +35,8 @@ export class PublisherElection {
   /** The versions that this peer publishes, and when it published them. */
   readonly #publishedVersions = new Map<string, FileVersion & { readonly at: number }>()
   /**
-   * Files without a publisher that another peer is expected to take over. The value is true once the wait has expired.
+   * Files that have no publisher, and that another peer is expected to start publishing. The value becomes true once
+   * the takeover delay has expired.
    */
   readonly #awaitingTakeover = new Map<string, boolean>()
   #cancelTakeoverTimer: (() => void) | undefined
@@ -51,9 +53,10 @@ export class PublisherElection {
   }
 
   /**
-   * Returns whether this peer must publish the given version, and withdraws any other version that it publishes.
+   * Returns whether this peer must publish the given version of a file. If it is publishing a different version, that
+   * one is withdrawn.
    *
-   * @param mayWait whether to give higher-ranked peers time to take over the file first
+   * @param mayWait whether to first give the peers that sort earlier by name time to publish the file
    */
   shouldPublish(name: string, version: FileVersion, mayWait: boolean): boolean {
     const self = this.#peer.name
@@ -90,13 +93,13 @@ export class PublisherElection {
   }
 
   /**
-   * Hands off all files to the other peers.
+   * Withdraws this peer's file records, or sets them to expire, so that the other peers take over publishing the files.
    *
    * @throws TelepathineError `ERR_STOPPED`
    */
   handOff(): void {
-    // Start with the newest records, which may still be unsent, because setting a record again moves it to the end of
-    // the log.
+    // Process the newest records first, because they may still be unsent, and setting a record again moves it to the
+    // end of this peer's log.
     for (const [name, { hash, at }] of [...this.#publishedVersions].sort(([, a], [, b]) => b.at - a.at)) {
       // Deletion records expire automatically.
       if (hash === '') continue

@@ -64,7 +64,7 @@ export interface FileVersion extends Ancestry {
   readonly time: number
   readonly hash: string
   readonly executable?: boolean | undefined
-  /** Sent along with a version, but not used to order versions. */
+  /** The file's permission bits. They are sent along with a version, but aren't used to order versions. */
   readonly mode?: number | undefined
   readonly folders?: readonly number[] | undefined
 }
@@ -132,15 +132,15 @@ export function pickPermissions({
   }
 }
 
-/** Returns the origin of a record, if it has one. */
+/** Returns the ID of the `FileInput` run that published a record, if there is one. */
 export function originOf(record: FileRecord | undefined): string | undefined {
   return record && 'data' in record ? record.origin : undefined
 }
 
 /**
- * Creates the record for a file whose previous version was `before`. `executable` is included only if the file is or
- * was executable, and modes only if they are or were restricted. Without those fields, receivers keep their copies'
- * permissions.
+ * Creates the record for a file whose previous version was `before`. The record includes `executable` only if the file
+ * is or was executable, and includes modes only if they are or were more restrictive than the default. If those fields
+ * are omitted, receivers keep their copies' current permissions.
  */
 export function createRecord(
   { data, time, executable, mode }: FileOnDisk,

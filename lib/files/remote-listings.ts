@@ -3,17 +3,20 @@ import { systemKey } from '../peer/names.js'
 import { listingKeyPrefix, ListingStatus, parseOrigin, type Origin } from './listing.js'
 import { ancestorDirs } from './name.js'
 
-/** The file listing that one run of a `FileInput` on another peer has published. */
+/** The list of file names that one run of a `FileInput` on another peer has published. */
 interface RemoteListing {
   readonly peer: string
   readonly origin: Origin
   isComplete: boolean
   readonly entries: Map<string, number>
-  /** Maps each advert's ID to the file name in it. */
+  /** Maps the ID in each advertisement's key to the file name in its value. */
   readonly names: Map<string, string>
 }
 
-/** The peer and the input that shared a file. `origin` is undefined for earlier releases and for {@link FileSync}. */
+/**
+ * Identifies the peer and the `FileInput` run that published a file. `origin` is undefined for earlier releases and for
+ * {@link FileSync}.
+ */
 export interface FileSource {
   readonly peer: string
   readonly origin?: string | undefined
@@ -21,9 +24,9 @@ export interface FileSource {
 
 /** Callbacks for changes in {@link RemoteListings}. */
 export interface RemoteListingHandlers {
-  /** Called when a file is removed from a listing, or is listed as deleted. */
+  /** Called when a peer removes a file from its listing, or marks the file as deleted. */
   onUnlisted(name: string, peer: string): void
-  /** Called when a listing becomes complete. */
+  /** Called when a `FileInput` has finished listing its existing files. */
   onComplete(): void
 }
 
@@ -82,7 +85,10 @@ export class RemoteListings {
       if (peer === undefined || listing.peer === peer) this.#listings.delete(id)
   }
 
-  /** Whether another peer's input has replaced the departed input that shared a file, or has deleted that file. */
+  /**
+   * Whether a file from a departed peer is obsolete. That is the case if a live or more recent `FileInput` on another
+   * peer has the same `source` option, or has marked the file as deleted.
+   */
   isSuperseded(name: string, { peer, origin: encodedOrigin }: FileSource, live: ReadonlySet<string>): boolean {
     const origin = parseOrigin(encodedOrigin)
     return [...this.#listings.values()].some((listing) => {
@@ -95,7 +101,8 @@ export class RemoteListings {
   }
 
   /**
-   * Whether the input that shared a file, or its successor, reports that the file doesn't exist.
+   * Whether a file has been deleted, according to the listing of the `FileInput` that published it, or of one that has
+   * replaced that input.
    *
    * @param only if provided, only this peer's listings are considered
    */
@@ -109,7 +116,10 @@ export class RemoteListings {
     )
   }
 
-  /** Finds an ancestor directory of a file in which the live successor of the file's source sees no files. */
+  /**
+   * Finds an ancestor directory of a file that appears empty to the live `FileInput` that is now responsible for the
+   * file. Such a directory may be an unmounted volume. Returns the directory and that input's peer.
+   */
   findEmptyAncestor(
     name: string,
     fileSource: FileSource,
@@ -125,8 +135,9 @@ export class RemoteListings {
 }
 
 /**
- * Returns the listings that determine which of a source's files exist: those from live peers with the same source, or
- * the most recent one if there are none.
+ * Returns the listings that determine whether the files from a `FileInput` still exist. The candidates are inputs with
+ * the same `source` option, or with the same peer and path. Those on live peers are used, or the most recently started
+ * one if none is live.
  */
 function authoritativeListings(
   listings: readonly RemoteListing[],
@@ -145,8 +156,8 @@ function authoritativeListings(
 }
 
 /**
- * Whether a listing may include a file, either by name or through an entry for an ancestor directory. The input that
- * shared a file always lists it by name.
+ * Whether a listing may include a file, either by name or through an ancestor directory whose contents are unknown. The
+ * second case doesn't apply to the `FileInput` run that published the file, which always lists it by name.
  */
 function mayIncludeFile(listing: RemoteListing, name: string, { peer, origin }: FileSource): boolean {
   if (listing.entries.get(name) === ListingStatus.present) return true

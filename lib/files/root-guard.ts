@@ -4,12 +4,13 @@ import { deferred, raceTimeout } from '../common/async/wait.js'
 import { systemClock } from '../common/time/clock.js'
 import { tempPathIn } from './temp-files.js'
 
-/** How long to wait for the event about a probe file. */
+/** How long to wait for the file system event that the temporary probe file triggers. */
 const probeTimeoutMs = 1_000
 
 /**
- * Identifies a directory by an inotify watcher, which stays with the original even if a new directory reuses its path
- * and inode. An open file descriptor would prevent that reuse, but also block `umount`.
+ * Detects whether a directory has been replaced. It holds an inotify watcher, which stays attached to the original
+ * directory even if a new one reuses its path and inode. An open file descriptor would prevent that reuse, but would
+ * also block `umount`.
  */
 export class RootGuard {
   /** Set when there is an event for the directory itself. A deletion and a `chmod` produce the same event. */
@@ -23,13 +24,14 @@ export class RootGuard {
       this.#watcher = watch(path, (_, name) => (this.hadEvent ||= name === basename(path)))
       this.#watcher.on('error', () => (this.hadEvent = true))
     } catch {
-      // `WatchedTree` reports the same error for its own watcher.
+      // Ignore the error, because `WatchedTree` reports the same one for its own watcher.
     }
   }
 
   /**
-   * Whether an earlier guard watches the same directory, and therefore also sees a temporary file in it. Resolves to
-   * undefined if the probe fails, for example in a read-only directory.
+   * Resolves to whether `earlier` watches the same directory as this guard. It creates a temporary probe file, and
+   * checks whether both watchers see it. Resolves to undefined if the probe fails, for example in a read-only
+   * directory.
    */
   async isSameAs(earlier: RootGuard): Promise<boolean | undefined> {
     if (!this.#watcher || !earlier.#watcher) return undefined
@@ -44,7 +46,8 @@ export class RootGuard {
       writeFileSync(probe, '', { flag: 'wx' })
       unlinkSync(probe)
       if (!(await raceTimeout(systemClock, probeTimeoutMs, seen.promise))) return undefined
-      // The order in which two watchers receive an event isn't specified.
+      // Give the earlier watcher time to receive the event, because the order in which two watchers receive it isn't
+      // specified.
       await new Promise(setImmediate)
       return isSame
     } catch {

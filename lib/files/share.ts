@@ -15,7 +15,10 @@ import { getPeerPort } from '../peer/port.js'
 
 const debug = createDebug('telepathine:files')
 
-/** Prefix for queue entries that are tasks rather than file names. No valid file name contains it. */
+/**
+ * Prefix that marks an entry in the file name queue as a special task rather than a file. No valid file name contains
+ * this character.
+ */
 export const taskPrefix = '\0'
 
 /**
@@ -69,11 +72,14 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   readonly #errorCodes = new Map<string, string | undefined>()
   /** Failed files that are queued for a retry. If the same error occurs, it isn't reported again. */
   readonly #queuedRetries = new Set<string>()
-  /** Files that failed because something was blocking their path. */
+  /** Files that couldn't be updated because something, such as a directory or symlink, was blocking their path. */
   readonly #blockedFiles = new Set<string>()
   #retryDelayMs = retryDelaysMs.first
   #cancelRetry: (() => void) | undefined
-  /** Peers that have ever published the {@link FileSync} marker key. A peer is removed when it is forgotten. */
+  /**
+   * Peers that have ever published the `syncMark` key, which marks them as running a {@link FileSync}. A peer is
+   * removed when it is forgotten.
+   */
   readonly #syncingPeers = new Set<string>()
   /** Whether `close` timed out waiting for the peer to drain. */
   #hasDrainTimedOut = false
@@ -272,7 +278,10 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.queue.add(name)
   }
 
-  /** Resolves when the peer drains its buffers or stops, when `close` is called, or when `close` times out. */
+  /**
+   * Resolves when the peer emits `drain` or `stop`, or when `close` is called. If `close` has already been called, also
+   * resolves after `closeDrainTimeoutMs`.
+   */
   #waitForDrain(): Promise<void> {
     return (this.#drainPromise ??= new Promise((resolve) => {
       const done = () => {
@@ -311,7 +320,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.#removeListeners()
     // Don't wait for a peer that was never started, since it has nothing to publish.
     if (this.#hasOpened) await this.#openPromise?.catch(() => undefined)
-    // Opening may have added more listeners.
+    // Remove them again, because `open` may have added more listeners in the meantime.
     this.#removeListeners()
     await this.watch?.close()
     await this.queue.close()

@@ -28,7 +28,7 @@ const maxReadAttempts = 3
 export interface BackupStore {
   /** Saves a copy of a file. If this rejects, the file is left in place. */
   backUp(name: string, path: string): Promise<void>
-  /** Runs a write of `bytes` bytes to the directory. If the disk is full, deletes backups and retries. */
+  /** Calls `write`, which writes `bytes` bytes to the directory. If the disk is full, deletes backups and retries. */
   retryIfDiskFull<T>(bytes: number, write: () => Promise<T>): Promise<T>
 }
 
@@ -54,7 +54,10 @@ export interface FileOnDisk {
 /** The permissions of a file on disk. */
 export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
-/** A file's state when it was read. If its state now differs, it has been modified and must be left in place. */
+/**
+ * A file's timestamps when it was last read. If they have since changed, the file has been modified and must not be
+ * replaced or removed.
+ */
 export interface ExpectedFileState {
   /** The modification time in Unix ms, or undefined if the file was missing. */
   readonly time: number | undefined
@@ -90,8 +93,8 @@ export class SharedDirectory {
   readonly #limits: DirectoryLimits
   readonly #backups: BackupStore | undefined
   /**
-   * The subdirectories that this object created, keyed by path. Their identity is recorded because the user may since
-   * have replaced them.
+   * The subdirectories that this instance created, keyed by path. Each one's identity is recorded, so that a directory
+   * that the user later created at the same path isn't removed.
    */
   readonly #createdDirs = new Map<string, DirectoryIdentity | undefined>()
   /** The size of each written file. Bounded by `maxTotalSize`. */
@@ -265,8 +268,9 @@ export class SharedDirectory {
   }
 
   /**
-   * Backs up a file, unless it won't be replaced or already contains `next`. The caller must not await anything else
-   * between this and replacing the file.
+   * Backs up a file before it is replaced or removed. Skips the backup if the file isn't in the `expected` state, or
+   * already has the new contents, `next`. The caller must not await anything else between this call and replacing the
+   * file.
    */
   async #backUp(name: string, expected: ExpectedFileState | undefined, next?: Uint8Array): Promise<void> {
     const path = this.#resolvePath(name)
@@ -395,8 +399,9 @@ export async function readStableFile(path: string, name: string, maxFileSize: nu
 }
 
 /**
- * Whether a file differs from its expected state. This check and the change that follows it must be synchronous. Under
- * a backlog, an asynchronous call waits behind many others, and an edit made in that window would be lost.
+ * Whether a file differs from its expected state. This check and the caller's subsequent rename or removal must be
+ * synchronous. Under load, an asynchronous call waits behind many others, and an edit made in that window would be
+ * lost.
  */
 function hasChanged(path: string, expected: ExpectedFileState | undefined): boolean {
   if (!expected) return false

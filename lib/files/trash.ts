@@ -16,18 +16,21 @@ import { tempPathIn, tempFilePattern, removeTempFile } from './temp-files.js'
 /** Maximum interval between scans of the trash, which evict expired copies and pick up changes made by the user. */
 const maxSweepIntervalMs = 3_600_000
 const chunkBytes = 1 << 20
-/** A longer file name wouldn't leave room for the timestamp suffix. */
+/** Maximum length of a trashed file's name, in bytes. A longer name wouldn't leave room for the timestamp suffix. */
 const maxNameBytes = 230
 const copyNamePattern = /^(.+)~(\d{4}-\d\d-\d\dT\d\d)-(\d\d)-(\d\d\.\d{3}Z)$/s
 
-/** Describes the receiver that a {@link Trash} belongs to. */
+/** Describes the `FileOutput` or `FileSync` that a {@link Trash} belongs to. */
 export interface TrashOwner {
   /** The path to the shared directory. */
   readonly dir: string
   /** The path to the receiver's journal, or `''` if there is no state directory. */
   readonly journal: string
   readonly reporter: Pick<Reporter, 'report'>
-  /** Saves a file's contents if the trash can't, unless the reason is a full disk. Resolves to the copy's path. */
+  /**
+   * A fallback that saves a file's contents if copying it to the trash fails for any reason other than a full disk.
+   * Resolves to the copy's path.
+   */
   readonly saveElsewhere?: (name: string, data: Uint8Array) => Promise<string>
 }
 
@@ -54,15 +57,15 @@ export class Trash implements BackupStore {
   readonly #owner: TrashOwner
   readonly #limits: TrashLimits
   /**
-   * The trash directory's name without its random suffix. The suffix isn't stored, because a web server may expose the
-   * journal.
+   * The trash directory's name without its random suffix. The suffix isn't recorded in the journal, because a web
+   * server may expose the journal, which would reveal the path to the deleted files.
    */
   readonly #dirNamePrefix: string
   readonly #cancelSweeps: () => void
   #root: string | undefined
   /**
-   * `#latestCopies` holds each file's most recent copy, keyed by stem, and `#olderCopies` holds the rest. Both are in
-   * eviction order.
+   * `#latestCopies` holds each file's most recent copy, keyed by its path without the timestamp, and `#olderCopies`
+   * holds the rest. Both are in eviction order.
    */
   readonly #latestCopies = new Map<string, TrashedFile>()
   readonly #olderCopies = new Set<TrashedFile>()
@@ -138,7 +141,8 @@ export class Trash implements BackupStore {
     if (!(await this.#enqueue(() => this.#makeRoom(bytes, freed)))) return this.#warnNoRoomForCopy(name)
     const tempPath = tempPathIn(root)
     try {
-      // The trash directory keeps other users out, so the copy can keep the mode that it needs when it is restored.
+      // The trash directory is private, so the copy can safely keep the original's mode, which it needs if it is
+      // restored.
       const copy = await createDurableFile(tempPath, 'wx', (mode & 0o777) | 0o600)
       try {
         const chunk = Buffer.allocUnsafe(Math.min(size, chunkBytes))
@@ -163,7 +167,8 @@ export class Trash implements BackupStore {
   }
 
   /**
-   * Makes room for a copy. Resolves to false if the copy alone would exceed the trash's half of the available space.
+   * Evicts older copies to make room for a new one. Resolves to false if the new copy alone would use more than half of
+   * the available disk space.
    */
   async #makeRoom(bytes: number, freed: number): Promise<boolean> {
     const free = await this.#readFreeBytes()
@@ -194,7 +199,10 @@ export class Trash implements BackupStore {
     await this.#enforceSizeLimits(freed)
   }
 
-  /** Synchronous, so that concurrent copies create only one directory. */
+  /**
+   * Returns the trash directory, creating it if necessary. This is synchronous, so that concurrent copies create only
+   * one directory.
+   */
   #ensureTrashDir(): string {
     if (this.#root !== undefined && isTrustedDir(this.#root)) return this.#root
     if (this.#owner.journal === '') throw new Error('there is no home directory')
@@ -260,7 +268,7 @@ export class Trash implements BackupStore {
     this.#warnDiskFull('drops last copies early', detail)
   }
 
-  /** Resolves to Infinity if the file system doesn't report its free space. */
+  /** Resolves to the free space on the trash's disk in bytes, or Infinity if the file system doesn't report it. */
   async #readFreeBytes(): Promise<number> {
     const stats = await statfs(dirname(this.#owner.journal)).catch(() => undefined)
     if (!stats?.blocks) return Infinity
@@ -347,7 +355,7 @@ async function collectCopies(dir: string, found: TrashedFile[]): Promise<void> {
   }
 }
 
-/** Colons in the timestamp are replaced, because Windows doesn't allow them in file names. */
+/** Returns a copy's path. Colons in the timestamp are replaced, because Windows doesn't allow them in file names. */
 function trashPathFor({ stem, time }: TrashedFile): string {
   return `${stem}~${new Date(time).toISOString().replaceAll(':', '-')}`
 }
@@ -378,8 +386,9 @@ function ignoreDiskFull(error: unknown): undefined {
 }
 
 /**
- * In a public directory such as /tmp, another user could create a symlink or directory with the trash's name, so the
- * owner is checked there. Elsewhere, ownership proves nothing, because network file systems remap users.
+ * Whether a path is a real directory that is safe to use as the trash. In a sticky directory such as /tmp, it must be
+ * owned by this user, because another user could have created it. Elsewhere, ownership isn't checked, because network
+ * file systems remap users.
  */
 function isTrustedDir(path: string): boolean {
   const stats = lstatSync(path, { throwIfNoEntry: false })
@@ -387,7 +396,10 @@ function isTrustedDir(path: string): boolean {
   return stats.uid === process.geteuid?.() || (lstatSync(join(dirname(path), sep)).mode & 0o1000) === 0
 }
 
-/** Restoring a backup, or the Kubernetes `fsGroup` setting, can make the trash accessible to other users. */
+/**
+ * Restricts the trash directory to its owner. Restoring a backup, or the Kubernetes `fsGroup` setting, can make it
+ * accessible to other users.
+ */
 function makePrivate(root: string): void {
   try {
     chmodSync(root, 0o700)

@@ -23,7 +23,8 @@ const dirsPerMountCheck = 32
 interface WatchedDir {
   readonly watcher: FSWatcher | undefined
   /**
-   * Identifies the watched directory, which the watcher keeps following even if another directory takes over its path.
+   * The identity of the watched directory. The watcher stays attached to this directory even if a different one is
+   * later created at its path.
    */
   readonly home: DirectoryIdentity | undefined
   /** The names that have been seen in the directory. */
@@ -51,8 +52,8 @@ export interface TreeHandlers {
  */
 export class WatchedTree {
   /**
-   * The total number of events across all trees. They share one kernel queue, which silently drops events when it is
-   * full.
+   * The total number of file system events across all instances. They share one kernel queue, which silently drops
+   * events when it is full.
    */
   static eventCount = 0
 
@@ -188,8 +189,8 @@ export class WatchedTree {
   }
 
   /**
-   * Whether there is no symlink between the root and a name. A directory may have been replaced by one, or may not be
-   * watched yet.
+   * Whether the path from the root to `name` contains no symlinks. If the parent directory isn't being watched, this is
+   * checked on disk, because it may be new or may have been replaced by a symlink.
    */
   async #isReachable(name: string): Promise<boolean> {
     if (this.#watchedDirs.has(parentOf(name))) return true

@@ -15,9 +15,12 @@ export interface GossipConfig {
   readonly udp: boolean
   /** Whether connections authenticate the remote peer, which can then send messages only under its own name. */
   readonly identified: boolean
-  /** The interval between periodic exchanges. They back off while nothing changes. */
+  /** The interval between periodic anti-entropy exchanges. They back off while nothing changes. */
   readonly gossipIntervalMs: number
-  /** The interval between heartbeats. When observers alternate, each receives every other heartbeat. */
+  /**
+   * The interval between heartbeats. If heartbeats alternate between two groups of observers, each observer receives
+   * every other one.
+   */
   readonly heartbeatIntervalMs: number
   /** Number of peers that observe each peer. */
   readonly observers: number
@@ -38,7 +41,10 @@ export interface GossipConfig {
    * memory.
    */
   readonly tombstoneGraceMs: number
-  /** Number of arcs that a broadcast is split into at each hop. */
+  /**
+   * The fan-out of a broadcast: at each hop, the remaining recipients on the ring are split into this many ranges
+   * (arcs).
+   */
   readonly arcs: number
   /** Maximum size of a received datagram. Outgoing datagrams are smaller; see `replication/outbox.ts`. */
   readonly maxDatagramBytes: number
@@ -56,7 +62,10 @@ export interface GossipConfig {
    * the number of peers.
    */
   readonly maxSharedBytes?: number | undefined
-  /** Whether leaving peers hand off their counter writer IDs; see `tables/id-handoff.ts`. */
+  /**
+   * Whether a leaving peer passes the IDs under which it wrote counter shares to other peers for reuse; see
+   * `tables/id-handoff.ts`.
+   */
   readonly counterHandoff: boolean
   /** The seed for hashing keys. It is random, so that a sender can't choose keys that collide. */
   readonly hashSeed: number
@@ -84,7 +93,8 @@ export const maxWireKeyBytes = 16_384
 
 /**
  * With these defaults and regular heartbeats, a peer is suspected after 500 + 750 + 5.6 × 125 ≈ 1,950 ms of silence, or
- * 100 ms later if observers alternate. It is declared dead at 2,350 ms with two confirmations, or at 4.5 s with none.
+ * 100 ms later if heartbeats alternate between observers. It is declared dead at 2,350 ms with two confirmations, or at
+ * 4.5 s with none.
  */
 export const defaultConfig: GossipConfig = {
   cluster: 'telepathine',

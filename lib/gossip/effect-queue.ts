@@ -30,11 +30,11 @@ export class EffectQueue {
   /** Number of calls to `reject`. */
   rejected = 0
   /**
-   * Reports the keys of dropped logs in slices. Later notices about the same peer are queued here too, to preserve
-   * their order.
+   * Emits the `delete` notices for the keys of a removed log, spread over several ticks. Later notices about the same
+   * peer are queued here too, to preserve their order.
    */
   readonly slices = new Slices()
-  /** Undefined while there are no effects, so that idle calls allocate nothing. */
+  /** The effects collected so far. Undefined while there are none, so that idle calls allocate nothing. */
   #effects: Effects | undefined
 
   send(kind: TrafficClass, to: string, via: Send['via'], parts: readonly Uint8Array[]): number {

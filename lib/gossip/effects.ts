@@ -44,7 +44,7 @@ export interface SetNotice {
   readonly deadline: number | undefined
 }
 
-/** A key was deleted, or its log was dropped. */
+/** A key was deleted, or the log that contained it was removed. */
 export interface DeleteNotice {
   readonly kind: 'delete'
   readonly peer: string
@@ -82,12 +82,16 @@ export type Notice =
   | { readonly kind: 'trusted'; readonly peer: string }
   | { readonly kind: 'rejected'; readonly from: string; readonly reason: string; readonly cause: RejectionCause }
   | { readonly kind: 'drain' }
-  /** This peer has joined: it has the state that the cluster had when it arrived, or it is alone. */
+  /**
+   * This peer has joined: it has received the state that the cluster had when this peer arrived, or it found no other
+   * peers.
+   */
   | { readonly kind: 'joined' }
   /** This peer found no cluster to copy, and founded one. `unanswered` lists the seeds that never responded. */
   | { readonly kind: 'founded'; readonly unanswered: readonly string[] }
   /**
-   * The peer `by` has omitted entries of `owner`'s log because they exceed its `limit`. One of the two is this peer.
+   * The peer `by` didn't store some entries of `owner`'s log, because they exceed its size limit, `limit`. The local
+   * peer is either `by` or `owner`.
    */
   | {
       readonly kind: 'incomplete'
@@ -96,7 +100,7 @@ export type Notice =
       readonly cause: OmissionCause
       readonly limit: number
     }
-  /** This peer omitted a key. `head` contains the first bytes of its value. */
+  /** This peer didn't store a key because it exceeds a size limit. `head` contains the first bytes of its value. */
   | { readonly kind: 'omitted'; readonly key: string; readonly head: Uint8Array }
   /** A peer is back in the same incarnation, after more than an hour without contact. */
   | { readonly kind: 'reunited'; readonly peer: string; readonly apartMs: number }

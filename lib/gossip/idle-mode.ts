@@ -32,7 +32,8 @@ export class IdleMode {
     if (memberList.liveCount === 0 || memberList.hasRecentChanges) return
     if (!liveness.isIdle || !requests.isIdle || !broadcast.isIdle) return
     this.#nextOtherWake = wake
-    // Exchanges and dials to former members don't set their own timers, so idle mode must end when one is due.
+    // Anti-entropy exchanges and dials to former members don't set their own timers, so idle mode must end when one is
+    // due.
     this.#until = Math.min(wake, antiEntropy.nextExchange, formerMembers.nextDial)
   }
 
@@ -40,7 +41,9 @@ export class IdleMode {
     this.#until = -Infinity
   }
 
-  /** Called on a full tick, which exits idle mode and does the work for all messages received so far. */
+  /**
+   * Called on a full tick. Exits idle mode, and records that the work for all messages received so far is being done.
+   */
   onFullTick(): void {
     this.exit()
     this.#messagesAtLastTick = this.#stateMessageCount

@@ -24,7 +24,7 @@ export class LastWrites {
     return this.#eventVersion
   }
 
-  /** Version of the last write that can be reported as lost, or 0. */
+  /** The version of the last write whose loss would be reported at shutdown or exit, or 0 if there is none. */
   get losableVersion(): number {
     return this.#losableVersion
   }
@@ -75,14 +75,17 @@ export class LastWrites {
     return state === 'left' && liveness.stoppedAt >= this.#unsavedAt
   }
 
-  /** Keeps a member's receipt in effect after the member is forgotten. */
+  /** Called when a member is forgotten. If it had received the last writes, they are still treated as delivered. */
   onMemberForgotten(member: Member): void {
     if (!this.hasReachedMember(member)) return
     if (this.#losableVersion === this.#unsavedVersion) this.#losableVersion = 0
     this.#unsavedVersion = 0
   }
 
-  /** Shutdown has already reported any lost writes, so this keeps the next incarnation from reporting them again. */
+  /**
+   * Called after the peer has left. Shutdown has already reported any lost writes, so this keeps the next incarnation
+   * from reporting them again.
+   */
   onLeft(): void {
     this.#eventVersion = this.#losableVersion = this.#unsavedVersion = 0
   }

@@ -91,8 +91,8 @@ export class LogListener implements KeyLogListener {
   }
 
   /**
-   * If the log's owner started after this peer, all of its events were meant for this peer, so any gap is reported. A
-   * start time in the future means that a clock is wrong.
+   * If the log's owner started after this peer, all of its events were meant for this peer, so any gap in them is
+   * reported as missed events. A start time in the future is ignored, because it means that a clock is wrong.
    */
   #expectEventsIfStartedLater(log: KeyLog): void {
     const { running, startedAt, now } = this.#runState
@@ -108,7 +108,7 @@ export class LogListener implements KeyLogListener {
     if (running === undefined || member?.log !== log) return
     if (entry.kind !== Kind.set) return running.liveness.onMembershipEntry(member, entry, now)
     running.memberList.introduce(member, copyValue(entry))
-    // Releases up to 1.7.0 may never publish their start time.
+    // Check here too, because releases up to 1.7.0 may never publish their start time.
     this.#expectEventsIfStartedLater(log)
   }
 }

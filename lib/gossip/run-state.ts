@@ -6,17 +6,23 @@ import { startTimeKey, startTimeTtlMs } from './state/start-key.js'
 /** A peer's lifecycle state, which `Gossip` shares with `view`, `seeds`, `connections` and its log listener. */
 export class RunState {
   running: Components | undefined
-  /** Set from when the leave message is written until the peer has stopped. */
+  /**
+   * Collects the receipts for a graceful shutdown. Set from when the leave message is written until the peer has
+   * stopped.
+   */
   leaveProtocol: LeaveProtocol | undefined
   startedAt = 0
-  /** The time of the latest call, for callbacks that are not passed the time. */
+  /** The time of the latest call into `Gossip`, for callbacks that are not passed the time. */
   now = 0
 
   member(name: string): Member | undefined {
     return this.running?.memberList.getByName(name)
   }
 
-  /** When a peer started, on the same clock as `now`. Falls back on wall clocks if its log has no start time. */
+  /**
+   * Returns when a peer started, on the same clock as `now`. If its log has no start time, this is estimated from its
+   * incarnation number, which is a wall clock time.
+   */
   getStartTime(peer: string, now: number, log = this.member(peer)?.log): number {
     const published = log?.get(startTimeKey, now)
     if (published !== undefined) return published.deadline - startTimeTtlMs

@@ -21,7 +21,7 @@ export interface GossipStats {
   readonly pendingBytes: number
   /** The send rate that flow control allows for local updates. */
   readonly maxBytesPerSecond: number
-  /** How often `set` and `say` returned false, and how often they threw `ERR_OVERLOAD`. */
+  /** `held` counts how often `set` and `say` returned false, and `refused` how often they threw `ERR_OVERLOAD`. */
   readonly held: number
   readonly refused: number
   /**
@@ -29,7 +29,10 @@ export interface GossipStats {
    * has been waiting for a response, whichever is greater. 0 if no peer is lagging.
    */
   readonly lagMs: number
-  /** Regular exchanges, repairs, and exchanges of either kind that got no response. */
+  /**
+   * The numbers of periodic anti-entropy exchanges, of repairs (`pulled`), and of exchanges of either kind that got no
+   * response.
+   */
   readonly exchanges: { readonly regular: number; readonly pulled: number; readonly unanswered: number }
   /** The number of suspected losses being checked, plus the number of logs being pulled. */
   readonly differences: number

@@ -12,13 +12,14 @@ import { seedFunctionError } from './seed-function-poller.js'
 import { seedPollIntervalMs } from './seed-lookups.js'
 
 /**
- * How long to keep trying, because a hostname may not resolve to its first peer until some time after that peer starts.
+ * How long to keep trying to detect the address. A seed's hostname may not resolve until some time after the first peer
+ * has started.
  */
 const detectionTimeoutMs = 30_000
 const retryDelayMs = 1_000
 /** Maximum number of hostnames to look up, and of routes to try, in one attempt. */
 const maxCandidates = 16
-/** Link-local addresses are unreachable from some or all other machines. */
+/** Matches link-local addresses, which are skipped because some or all other machines can't reach them. */
 const linkLocalPattern = /^(?:169\.254\.|fe[89ab].:)/
 
 /** The dependencies of {@link findOwnAddress}. */
@@ -26,7 +27,7 @@ export interface OwnAddressDeps {
   readonly seeds: SeedAddresses
   readonly transport: Pick<Transport, 'addressesOf'>
   readonly clock: Clock
-  /** The host to listen on, if it is an IP address. */
+  /** The `bind` option. If it is a specific IP address, it is used as the peer's address. */
   readonly bind: string
   readonly port: number
   readonly signal: AbortSignal
@@ -72,7 +73,7 @@ export async function findOwnAddress(deps: OwnAddressDeps): Promise<string> {
 /** The seed IP addresses resolved so far, and the reason if some couldn't be resolved. */
 interface ResolvedSeeds {
   readonly addresses: Address[]
-  /** The source address of the route to the database, if the seed function queries a queue. */
+  /** The local address that is used to reach the queue's database, if the seed function calls `queue.peers()`. */
   source: string | undefined
   problem: string | undefined
 }
@@ -115,7 +116,7 @@ async function chooseAddress(
   port: number,
   local: LocalAddresses,
 ): Promise<string | undefined> {
-  // A hosts file may map the machine's own name to a loopback address.
+  // Prefer non-loopback seeds, because a hosts file may map the machine's own name to a loopback address.
   const remote = listed.filter(({ host }) => !isLoopback(host))
   if (remote.length === 0 && toDatabase !== undefined) return toDatabase
   // Sort so that all peers prefer the same address family, regardless of the order of their DNS responses.
@@ -134,7 +135,7 @@ async function chooseAddress(
 
 /** Waits up to `ms` for `done`. Returns false on timeout. */
 async function waitFor({ clock, signal }: OwnAddressDeps, ms: number, done: Promise<void>): Promise<boolean> {
-  // No socket is open yet, and the clock's timers don't keep the process alive.
+  // Use timers that keep the process alive, because the system clock's timers are unref'd and no socket is open yet.
   const timers = clock === systemClock ? createRefTimers(clock) : clock
   const isDone = await raceTimeout(
     timers,

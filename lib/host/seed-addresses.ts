@@ -16,7 +16,7 @@ import {
  */
 export type SeedFunction = () => readonly string[] | PromiseLike<readonly string[]>
 
-/** The addresses to join a cluster through, in canonical form. */
+/** The seed addresses through which a peer joins its cluster, in canonical form. */
 export class SeedAddresses {
   readonly #addresses = new Set<string>()
   /** The seeds that were passed to the peer's constructor. */
@@ -73,12 +73,12 @@ export class SeedAddresses {
     return address
   }
 
-  /** Returns all seeds except those that lead to the peer `name`. */
+  /** Returns all seeds except those that point to the peer called `name`. */
   allExceptOwn(name: string): string[] {
     return [...this.#addresses].filter((address) => !this.isOwn(address, name))
   }
 
-  /** Whether the peer `name` is one of its own seeds. */
+  /** Whether any seed points to the peer called `name`. */
   includes(name: string): boolean {
     return [...this.#addresses, ...this.#functionResult].some((address) => this.isOwn(address, name))
   }
@@ -99,7 +99,9 @@ export class SeedAddresses {
     return isHostName(target.host) ? target : undefined
   }
 
-  /** Whether an address leads to the peer `name`: directly, through the address map, or as `localhost`. */
+  /**
+   * Whether an address points to the peer called `name`, either directly, through the address map or as `localhost`.
+   */
   isOwn(address: string, name: string): boolean {
     const own = parseAddress(name)
     const given = parseAddress(address)
@@ -109,7 +111,7 @@ export class SeedAddresses {
   }
 }
 
-/** Whether the host of an address is a name other than `localhost`. */
+/** Whether an address uses a hostname other than `localhost`, rather than an IP address. */
 export function hasHostName(address: string): boolean {
   return isHostName(parseAddress(address).host)
 }
@@ -119,7 +121,8 @@ function isHostName(host: string): boolean {
 }
 
 /**
- * Returns the canonical form of a seed. Seeds often come from a split list, so white space around them is ignored.
+ * Returns the canonical form of a seed. Surrounding whitespace is ignored, because seeds often come from a
+ * comma-separated list.
  * @throws TelepathineError `ERR_ADDRESS`
  */
 export function parseSeed(seed: unknown): string {
@@ -129,8 +132,8 @@ export function parseSeed(seed: unknown): string {
 
 /** Splits a comma-separated list of seeds, such as one from an environment variable. Empty items are ignored. */
 export function splitSeeds(text: string): string[] {
-  // Seeds never contain credentials. Don't split a string that does, because a fragment of a password wouldn't be
-  // recognized and redacted in the error.
+  // A string with `@` is invalid and probably contains credentials. Don't split it, because the error message can
+  // redact a complete login, but not a fragment of a password.
   if (text.replaceAll(/\[[^[\]]*\]/g, '').includes('@')) return [text]
   return text.split(',').filter((seed) => seed.trim() !== '')
 }

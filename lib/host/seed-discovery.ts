@@ -27,7 +27,7 @@ interface SeedDiscoveryDeps {
 export class SeedDiscovery {
   readonly #deps: SeedDiscoveryDeps
   readonly #seeds: SeedAddresses
-  /** Set while the peer runs. */
+  /** Resolves the seeds' hostnames. Undefined while the peer isn't running. */
   #lookups: SeedLookups | undefined
   #poller: SeedFunctionPoller | undefined
 
@@ -42,7 +42,10 @@ export class SeedDiscovery {
     if (this.#seeds.hasFunction) this.#deps.gossip.seeds.expectFunction()
   }
 
-  /** Adds a seed for the peer `name`. Returns false if the address is the peer's own or belongs to a known peer. */
+  /**
+   * Adds a seed. Returns false if the address belongs to this peer, which is called `name`, or to a peer that is
+   * already known.
+   */
   add(seed: unknown, name: string): boolean {
     const { gossip, clock } = this.#deps
     const address = this.#seeds.add(seed)
@@ -52,13 +55,13 @@ export class SeedDiscovery {
     if (state === 'alive' || state === 'suspect') return false
     const isRunning = this.#lookups !== undefined
     if (!isRunning) return true
-    // A stopped peer is dialled too, because it may have restarted without knowing any other peer.
+    // Dial the address even if it belongs to a departed peer, which may have restarted without knowing any other peer.
     const added = gossip.seeds.add(address, 'added', clock.now())
     this.#deps.kick()
     return added && state === undefined
   }
 
-  /** See {@link findOwnAddress}. */
+  /** Detects this peer's address for `address: 'auto'`. See {@link findOwnAddress}. */
   findOwnAddress(bind: string, port: number, signal: AbortSignal): Promise<string> {
     const { transport, clock } = this.#deps
     return findOwnAddress({ seeds: this.#seeds, transport, clock, bind, port, signal })
@@ -110,12 +113,15 @@ export class SeedDiscovery {
     this.#poller?.refresh()
   }
 
-  /** Called when shutdown starts. The peer is still running, but a seed function's queue may already be closed. */
+  /**
+   * Stops reporting seed function errors. Called when shutdown starts, because the queue that the function queries may
+   * already be closed.
+   */
   suppressErrors(): void {
     if (this.#poller !== undefined) this.#poller.isStopping = true
   }
 
-  /** Stops making new lookups and calls. Pending results are still used. */
+  /** Stops making new DNS lookups and seed function calls. The results of pending ones are still used. */
   stopPolling(): void {
     this.#lookups?.stopPolling()
     this.#poller?.stopPolling()
@@ -152,19 +158,23 @@ export class SeedDiscovery {
     return this.#seeds.hasHostName
   }
 
-  /** Whether the peer `name` is one of its own seeds. */
+  /** Whether any seed points to the peer called `name`. */
   includes(name: string): boolean {
     return this.#seeds.includes(name)
   }
 
   /**
-   * Whether any of `addresses` leads to a peer other than `name`. By default, it checks the initial and added seeds.
+   * Whether any of `addresses` points to a peer other than the one called `name`. By default, it checks the initial and
+   * added seeds.
    */
   includesOtherPeer(name: string, addresses: readonly string[] = this.#seeds.all()): boolean {
     return addresses.some((seed) => !this.isOwn(seed, name))
   }
 
-  /** Whether an address leads to this peer, judging by its name or by the result of dialing it. */
+  /**
+   * Whether an address points to this peer, either because it matches the peer's name or because a connection to it
+   * reached this peer.
+   */
   isOwn(address: string, name: string): boolean {
     return this.#seeds.isOwn(address, name) || this.#deps.transport.isOwnAddress?.(address) === true
   }

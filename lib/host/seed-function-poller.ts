@@ -9,11 +9,14 @@ import { seedPollIntervalMs, initialRetryDelayMs } from './seed-lookups.js'
 /** A call to the seed function times out after this many polling intervals. */
 const timeoutIntervals = 6
 /**
- * This many consecutive calls must omit this peer before it is reported as unlisted, because the first calls may happen
- * before a dispatcher has registered it.
+ * This peer is reported as missing from `queue.peers()` only after this many consecutive calls, because the first calls
+ * may happen before a dispatcher has registered it.
  */
 const minUnlistedCalls = 3
-/** The duration of a process's lease in a queue. A killed predecessor with the same address stays listed this long. */
+/**
+ * How long a process stays in `queue.peers()` without renewing its lease. If a process is killed and restarted at the
+ * same address, it is listed twice for up to this long.
+ */
 const queueLeaseMs = 10_000
 
 /** Dependencies of {@link SeedFunctionPoller}. */
@@ -22,7 +25,9 @@ export interface SeedFunctionPollerDeps {
   readonly name: string
   readonly seeds: SeedAddresses
   readonly clock: Clock
-  /** Reports whether the function has yet to return its first list of addresses. */
+  /**
+   * Called with true while the seed function has yet to return its first list of addresses, and with false afterwards.
+   */
   setBusy(isBusy: boolean): void
   /** Receives the current addresses, excluding the peer's own. */
   onAddresses(addresses: readonly string[]): void
@@ -38,19 +43,22 @@ export class SeedFunctionPoller {
   /** The result of the last successful call, excluding the peer's own addresses. */
   addresses: readonly string[] = []
   result: SeedResult = 'failed'
-  /** Set during shutdown. Failures aren't reported then, because the queue behind the function may be closed. */
+  /**
+   * Whether the peer is shutting down. Failures aren't reported then, because the queue that the seed function queries
+   * may be closed.
+   */
   isStopping = false
   readonly #deps: SeedFunctionPollerDeps
   /** The in-flight call to the seed function, with the number of polling intervals that it has been pending. */
   #pendingCall: { elapsedIntervals: number; isOutdated: boolean } | undefined
-  /** The number of consecutive calls in which the queue didn't list this peer. */
+  /** The number of consecutive calls in which `queue.peers()` didn't include this peer. */
   #unlistedCalls = 0
-  /** When the queue started listing this peer's name more than once. */
+  /** When `queue.peers()` started listing this peer's name more than once, or Infinity if it doesn't. */
   #duplicateSince = Infinity
   #hasFailed = false
   #hasSucceeded = false
   #isPollingStopped = false
-  /** The delay before the next retry, used until the first call succeeds. */
+  /** The delay before the next retry. These faster retries are used only until a call has succeeded. */
   #retryDelayMs = initialRetryDelayMs
   #unsubscribeHints: (() => void) | undefined
   #cancelRetry: (() => void) | undefined

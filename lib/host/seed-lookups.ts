@@ -10,7 +10,10 @@ const log = createDebug('telepathine:host')
 
 /** The interval between lookups of a hostname, and between calls to the seed function. */
 export const seedPollIntervalMs = 5_000
-/** The interval for a hostname with no live peer. Its seed may restart at a new address and wait only 5 s for peers. */
+/**
+ * The lookup interval for a hostname that has no live peer behind it. It is shorter because the seed may restart at a
+ * new address, and then waits only 5 s for other peers to connect.
+ */
 const fastPollIntervalMs = 1_000
 /** Initial retry delay while no addresses are known yet. It doubles until the next periodic lookup takes over. */
 export const initialRetryDelayMs = 100
@@ -24,9 +27,12 @@ export interface SeedLookupDeps {
   readonly clock: Clock
   /** Whether the peer with this name is alive. */
   isLive(name: string): boolean
-  /** Whether the peer behind a seed or a listed address is alive. Its name can differ from the address. */
+  /**
+   * Whether a live peer has been reached at this seed or resolved address. That peer's name can differ from the
+   * address.
+   */
   isJoined(address: string): boolean
-  /** Reports whether any hostname has yet to resolve for the first time. */
+  /** Called with true while any hostname has yet to resolve for the first time, and with false afterwards. */
   setBusy(isBusy: boolean): void
   /** Receives a seed's current addresses, with this peer's own addresses replaced by its name. */
   onAddresses(seed: string, addresses: readonly string[]): void
@@ -38,7 +44,7 @@ export interface SeedLookupDeps {
  */
 export class SeedLookups {
   readonly #deps: SeedLookupDeps
-  /** Seeds with a look-up in progress. */
+  /** The seeds whose DNS lookup is in flight. */
   readonly #pendingSeeds = new Set<string>()
   /** The latest addresses of each seed that has resolved at least once. */
   readonly #resolvedSeeds = new Map<string, readonly string[]>()
@@ -124,7 +130,8 @@ export class SeedLookups {
     this.#reportBusy()
     if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
-    // A peer that is named by a hostname doesn't know its own IP address, which may be any of these.
+    // If this peer's name is a hostname, it doesn't know its own IP address. Any of these addresses may be its own, so
+    // treat it as one of the seeds.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)
     if (!this.#isStopped) this.#deps.onAddresses(seed, listed)
   }

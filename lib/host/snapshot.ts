@@ -11,7 +11,7 @@ const log = createDebug('telepathine:snapshot')
 export interface SnapshotContent {
   /** The most recently used incarnation. */
   readonly incarnation: number
-  /** Peers to join through, in addition to the seeds. */
+  /** The peers that were last known to be alive. After a restart, they are used as additional seeds. */
   readonly peers: readonly string[]
 }
 

@@ -2,7 +2,10 @@ import type { Send } from '../gossip/effects.js'
 import type { GossipView } from '../gossip/views.js'
 import type { Transport } from '../net/transport.js'
 
-/** Tracks the application's writes of one kind, from the local log until their messages have been handed to the OS. */
+/**
+ * Tracks whether the application's writes have been handed to the OS yet. One instance tracks only events, and another
+ * tracks all writes that could be lost.
+ */
 export class UnsentWrites {
   readonly #view: GossipView
   readonly #transport: Transport
@@ -28,7 +31,8 @@ export class UnsentWrites {
     const hasWrites = this.#sentVersion < sentVersion && this.#sentVersion < this.#latestVersion()
     this.#sentVersion = sentVersion
     if (!hasWrites) return
-    // A peer that leaves and closes its connection is never dropped, so its entry would otherwise leak.
+    // Prune now, because `removePeer` isn't called for a peer that leaves and closes its connection, so its entry would
+    // otherwise leak.
     this.#prune()
     for (const { to, via } of sends) {
       const isQueued = this.#transport.unsent?.(to, via)

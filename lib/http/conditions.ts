@@ -2,8 +2,8 @@ import { HTTPError } from './errors.js'
 import type { Exchange } from './exchange.js'
 
 /**
- * Whether a list of ETags (RFC 9110, 13.1) matches a resource's `tag`, which is undefined if the resource doesn't
- * exist.
+ * Whether an `If-Match` or `If-None-Match` list (RFC 9110, 13.1) matches a resource's ETag. `tag` is undefined if the
+ * resource doesn't exist, in which case nothing matches.
  */
 function matchesETag(list: string, tag: string | undefined): boolean {
   if (tag === undefined) return false

@@ -11,14 +11,17 @@ const maxAttempts = 1_000
 const durable = 'x-telepathine-durable'
 /** Headers that only apply to jobs stored in the queue. */
 const queueHeaders = ['x-telepathine-delay-ms', 'x-telepathine-attempts']
-/** Headers that select a worker. They rule out the queue, because any worker can take a queued job. */
+/**
+ * Headers that select a worker. They can't be used for a queued job, because any worker can take a job from the queue.
+ */
 const selectionHeaders = ['x-telepathine-target', 'x-telepathine-tags', 'x-telepathine-select']
 
 /**
- * Whether a task should be stored in the queue. It is stored if its headers require that, or if the client doesn't wait
- * for the result and the service has durable workers.
+ * Whether a task should be stored in the queue instead of being sent directly to a worker. A task is stored if its
+ * headers require the queue, or if the client sent `Prefer: respond-async` and the service has durable workers.
  *
- * Conflicting headers cause a process warning. In that case, the task is only stored if the client doesn't wait.
+ * If the headers ask for both the queue and a direct call, this emits a process warning, and the task is never stored
+ * without `Prefer: respond-async`.
  */
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const given = (headers: readonly string[]): string | undefined => headers.find((each) => exchange.header(each))
@@ -58,7 +61,9 @@ export async function enqueueTask(work: Dispatcher, exchange: Exchange, name: st
   exchange.json(202, { token, done: false, durable: true }, headers)
 }
 
-/** Whether this peer has a queue and the token has the format of a queue token. */
+/**
+ * Whether `token` could identify a job in this peer's queue, judging only by its format. False if there is no queue.
+ */
 export function isQueueToken(work: Dispatcher, token: string): boolean {
   return work.hasQueue && /^[\w-]{24}$/.test(token)
 }

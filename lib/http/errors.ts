@@ -74,8 +74,8 @@ export function toHTTPError(error: unknown): HTTPError {
 }
 
 /**
- * Like {@link toHTTPError}, but for a request that has already had side effects. A status that would prompt a retry is
- * replaced with 502.
+ * Like {@link toHTTPError}, but for a request that has already had side effects. Status 429 or 503 is replaced with
+ * 502, so that proxies and clients don't retry the request.
  */
 export function toNonRetryableError(error: unknown): HTTPError {
   const httpError = toHTTPError(error)
@@ -85,7 +85,7 @@ export function toNonRetryableError(error: unknown): HTTPError {
 
 function getErrorStatus(error: TelepathineError & CallDetails): number {
   if (isInvalidInput(error)) return 422
-  // If the queue didn't respond to a write, it may still have stored it, unless the error says otherwise.
+  // A write that failed with `ERR_QUEUE` may still have been stored, so `maybeExecuted` defaults to true for that code.
   const { code, maybeExecuted = code === 'ERR_QUEUE' } = error
   const status = statusByCode[code]
   return maybeExecuted === true && (isRetryableStatus(status) || code === 'ERR_NO_WORKER') ? 502 : status
@@ -96,7 +96,7 @@ function isRetryableStatus(status: number): boolean {
   return status === 429 || status === 503
 }
 
-/** Whether a handler rejected its input. */
+/** Whether a service handler rejected its input by throwing an error with the code `ERR_VALUE`. */
 function isInvalidInput({ code, cause }: TelepathineError): boolean {
   return code === 'ERR_HANDLER' && (cause as { code?: unknown } | undefined)?.code === 'ERR_VALUE'
 }
@@ -121,7 +121,7 @@ function getClientMessage(error: TelepathineError): string {
 function getErrorDetails(error: TelepathineError & CallDetails): object {
   const { peer, maybeExecuted } = error
   const isThrown = error.code === 'ERR_HANDLER'
-  // If a remote schema rejected the input, the validation issues are in `cause` as well.
+  // `cause` holds either the error that the handler threw or the issues from the worker's input validation.
   const hasRemoteCause = isThrown || (error.code === 'ERR_VALUE' && typeof peer === 'string')
   const cause = hasRemoteCause
     ? (error.cause as Partial<Record<'name' | 'code' | 'data', unknown>> | undefined)

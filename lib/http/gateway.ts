@@ -29,9 +29,9 @@ export interface GatewayOptions extends GuardOptions {
 }
 
 /**
- * Takes over the connection of a WebSocket request. If it throws, the error is sent as the HTTP response.
+ * Takes over the connection of a WebSocket request. If the handler throws, the error is sent as the HTTP response.
  *
- * The guard has already checked the request's `Host` and `Origin`, but not its token.
+ * The {@link Guard} has already checked the request's `Host` and `Origin` headers, but not its access token.
  */
 export type UpgradeHandler = (request: IncomingMessage, socket: Socket, head: Buffer, guard: Guard) => void
 
@@ -64,7 +64,7 @@ const headers: readonly (readonly [name: string, value: string])[] = [
 
 /**
  * A request that ignores all upgrades except WebSocket, as RFC 9110, 7.8 allows. For example, Java's client sends
- * `Upgrade: h2c`, which Node.js would otherwise treat as an upgrade, leaving the body unread.
+ * `UpgradeEventArgs: h2c`, which Node.js would otherwise treat as an upgrade, leaving the body unread.
  */
 class GatewayRequest extends IncomingMessage {
   /**
@@ -83,8 +83,9 @@ class GatewayRequest extends IncomingMessage {
 }
 
 /**
- * Serves HTTP on connections handed over from the peer's port. Each request is checked by the guard and then passed to
- * a route. Errors are sent as a status code with the body `{ "error": { "code", "message" } }`.
+ * Serves HTTP on connections that were accepted on the peer's port. Each request passes the access checks of a
+ * {@link Guard} and is then dispatched to a route. Errors are sent as a status code with the body
+ * `{ "error": { "code", "message" } }`.
  */
 export class Gateway {
   readonly #options: GatewayOptions
@@ -113,10 +114,11 @@ export class Gateway {
       void this.#handleRequest(request, response)
     const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: maxHeaderBytes, noDelay: true }
     this.#server = createServer({ ...limits, ...parts }, respond)
-    // Defer 100 Continue until a route reads the body, by which time the guard has accepted the request.
+    // Defer 100 Continue until a route reads the body, so that it is only sent after the access checks have passed.
     this.#server.on('checkContinue', respond)
     this.#server.on('upgrade', (request, stream, head) => this.upgrade(request, stream as Socket, head))
-    // A task can run for any length of time, but a client that doesn't read its response ties up memory.
+    // On an idle timeout, keep a connection that is waiting for its task, because a task can take any length of time.
+    // Close it if the client isn't reading the response, because the unsent data ties up memory.
     this.#server.timeout = idleMs
     this.#server.on('timeout', (socket: Socket) => {
       if (!this.#pendingResponses.has(socket) || socket.writableLength > 0) socket.destroy()
@@ -170,7 +172,8 @@ export class Gateway {
    */
   async close(lingerMs: number): Promise<void> {
     this.#isClosing = true
-    // This closes idle connections and stops the timeout checks. The callback ignores the "not running" error.
+    // This closes idle connections and stops Node's request timeout checks. The server never listened on a port, so the
+    // callback ignores the resulting "not running" error.
     this.#server.close(() => undefined)
     const allClosed = (): boolean => this.#sockets.size + this.#externalResponses.size === 0
     if (!allClosed()) {
@@ -195,7 +198,8 @@ export class Gateway {
     try {
       response.assignSocket(socket)
     } catch {
-      // The upgrade was pipelined. Finish the response to the earlier request, then close so that the client retries.
+      // The socket is still in use by an earlier, pipelined request. Finish that response, then close the connection so
+      // that the client retries the upgrade.
       const previous = this.#pendingResponses.get(socket)
       if (previous === undefined) socket.destroySoon()
       else previous.on('close', () => socket.destroySoon())
@@ -291,9 +295,10 @@ export class Gateway {
 }
 
 /**
- * Parses the request target. If it is an absolute URL (RFC 9112, 3.2.2), its host overrides the `Host` header.
+ * Splits the request URL into a path and a query string. If the URL is absolute (RFC 9112, 3.2.2), its host overrides
+ * the `Host` header.
  *
- * This can't use `URL`, which would resolve `..` even though that is a valid key.
+ * This can't use `URL`, which would resolve `..` segments, because `..` is a valid key in a path such as `/state/..`.
  */
 function parseTarget(request: IncomingMessage): { readonly path: string; readonly query: string } | undefined {
   const parts = /^(?:https?:\/\/([^/?#]+))?(\/[^?]*)?(?:\?(.*))?$/is.exec(request.url ?? '')

@@ -19,7 +19,7 @@ export interface GuardOptions {
   readonly hosts: readonly string[]
   /** Canonical host names of proxies that serve the dashboard. They are allowed in `Origin`, with any port. */
   readonly pages?: readonly string[]
-  /** Whether the peer is bound to loopback. */
+  /** Whether the peer only listens on a loopback address. */
   readonly isLocal: boolean
 }
 
@@ -100,7 +100,7 @@ export class Guard {
     }
   }
 
-  /** Like {@link checkAccess}, for a token that was not sent as a header. */
+  /** Like {@link checkAccess}, but takes the token as an argument instead of reading the `Authorization` header. */
   checkToken(given: string | undefined, route: Pick<Route, 'writes' | 'open'>): void {
     if (route.open || this.#isValidToken(given)) return
     const { isLocal, private: isPrivate } = this.#options
@@ -122,7 +122,10 @@ export class Guard {
     return localAddress !== undefined && name === parseHost(localAddress.replace(/%.*/, ''))
   }
 
-  /** Whether the origin is an allowed proxy. This is needed for proxies that rewrite the `Host` header. */
+  /**
+   * Whether `origin` names an allowed proxy. If a proxy rewrites the `Host` header, the origin no longer matches that
+   * header, so it needs this separate check.
+   */
   #isProxyOrigin(origin: string): boolean {
     const name = parseHostHeader(/^https?:\/\/([^/]+)$/.exec(origin)?.[1])
     return name !== undefined && !isLoopback(name) && this.#options.pages?.includes(name) === true

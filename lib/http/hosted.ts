@@ -32,7 +32,7 @@ function getAppHosts(port: PeerPort): HostedApps[] {
   return port.getOrCreate(getAppHosts, () => [])
 }
 
-/** Registers a host. Returns a function that removes it. */
+/** Registers an app host with the peer. Returns a function that unregisters it. */
 export function addAppHost(port: PeerPort, host: HostedApps): () => void {
   const hosts = getAppHosts(port)
   hosts.push(host)

@@ -2,8 +2,8 @@
 import { toJSON } from './json.js'
 
 /**
- * Chunks of a JSON document, each of which takes little work to produce. An empty chunk represents work that produced
- * no output.
+ * The chunks of a JSON document. Each chunk is cheap to produce, so a consumer can pause between chunks to avoid
+ * blocking the event loop. A chunk is empty if its step produced no output.
  */
 export type JSONChunks = Iterable<string>
 

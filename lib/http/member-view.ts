@@ -64,7 +64,10 @@ export class MemberView {
     }
   }
 
-  /** Whether this peer has completed its initial sync, is alone, or has given up waiting. */
+  /**
+   * Whether this peer has finished joining: it has completed its initial sync, has found no other peers, or has given
+   * up waiting for the sync.
+   */
   get hasJoined(): boolean {
     return this.#port.hasJoined
   }
@@ -74,7 +77,7 @@ export class MemberView {
     return this.#port.isComplete
   }
 
-  /** If this peer isn't ready because its seeds reject it, a description of the rejection. */
+  /** The reason why this peer isn't ready, if that is because its seeds reject it. Otherwise undefined. */
   get notReadyReason(): string | undefined {
     return this.#port.state.seedRejections.notReadyReason
   }
@@ -119,7 +122,10 @@ export class MemberView {
   }
 }
 
-/** Decodes a peer's metadata. Returns undefined on failure, because the peer already reports that as an event. */
+/**
+ * Decodes a peer's metadata. Returns undefined if it is empty or invalid. Decoding errors are ignored here, because the
+ * local peer already reports them as events.
+ */
 function decodeMetadata(metadata: Uint8Array): unknown {
   try {
     return metadata.length === 0 ? undefined : decodeValue(metadata)

@@ -26,18 +26,18 @@ export class MessageStream {
     const ping = this.#isNDJSON ? '\n' : ': ping\n\n'
     this.#pingTimer = setInterval(() => response.writableLength === 0 && response.write(ping), pingIntervalMs).unref()
     signal.addEventListener('abort', () => clearInterval(this.#pingTimer))
-    // Report dropped messages on drain, because there may be no later write to trigger the report.
+    // Report dropped messages on the `drain` event, because there may be no later write to trigger the report.
     response.on('drain', () => this.#reportDropped())
   }
 
-  /** Resolves when the backlog has been sent or the client has disconnected. */
+  /** Resolves when the send buffer has been flushed or the client has disconnected. */
   drained(): Promise<void> {
     return this.#exchange.response.writableNeedDrain ? this.#exchange.drained() : Promise.resolve()
   }
 
   /**
-   * Sends a message, or drops it if the backlog is too large. A later `missed` message reports how many were dropped.
-   * Returns false if the caller should wait for {@link drained}.
+   * Sends a message, or drops it if the send buffer exceeds `maxBacklogBytes`. A later `missed` message reports how
+   * many were dropped. Returns false if the caller should wait for {@link drained}.
    */
   write(type: string, fields: Readonly<Record<string, unknown>>): boolean {
     const { response } = this.#exchange

@@ -8,15 +8,15 @@ const log = createDebug('telepathine:http')
 /** Minimum time between queries. */
 const minQueryIntervalMs = 1_000
 /**
- * Minimum delay after a response, as a multiple of the query's duration. Queries can be expensive: counting 20,000 dead
- * letters keeps JetStream busy for 150 ms.
+ * Minimum delay before the next query, as a multiple of the previous query's duration. Queries can be expensive:
+ * counting 20,000 dead letters keeps JetStream busy for 150 ms.
  */
 const cooldownFactor = 9
 const maxCooldownMs = 10_000
-/** How long callers wait for a response. */
+/** How long callers wait for the queue engine to respond. */
 const queryTimeoutMs = 1_000
 
-/** A dispatcher, or an adapter around one. */
+/** The source of the job counts: a dispatcher, or an adapter around one. */
 interface QueueSource<Info> {
   readonly hasQueue: boolean
   queues(): Promise<Info[]>
@@ -69,7 +69,10 @@ export class QueuePoller<Info = QueueInfo> {
   }
 }
 
-/** Creates a poller for the queue overview. The dashboard polls too often to use the full counts, as the metrics do. */
+/**
+ * Creates a poller for `work.overview()`, whose large counts may be lower bounds. The metrics use exact counts, but the
+ * dashboard polls too often to afford them.
+ */
 export function createOverviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {
   return new QueuePoller(clock, {
     get hasQueue() {

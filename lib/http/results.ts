@@ -16,7 +16,10 @@ export interface AsyncResult {
   outcome: { readonly status: number; readonly text: string } | undefined
 }
 
-/** Stores results that clients fetch later by token. Tokens are random, so they also provide access control. */
+/**
+ * Stores the results of asynchronous tasks until clients fetch them by token. Tokens are random, so only a client that
+ * was given the token can read the result.
+ */
 export class AsyncResults {
   readonly #results = new Map<string, AsyncResult & { expires?: NodeJS.Timeout }>()
   #bytes = 0
@@ -44,7 +47,7 @@ export class AsyncResults {
     stored.outcome = { status, text }
     this.#bytes += text.length
     stored.expires = setTimeout(() => this.remove(result), retentionMs).unref()
-    // Reinsert the entry, so that the map has finished tasks in order of completion.
+    // Reinsert the entry, so that finished tasks are ordered by completion time and the oldest is evicted first.
     this.#results.delete(result.token)
     this.#results.set(result.token, stored)
     while (this.#bytes > maxTotalResultBytes && this.#evictOldestResult()) continue

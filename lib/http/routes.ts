@@ -14,13 +14,13 @@ export interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
   /** A path such as `/state/:key`. `:name` matches one segment, and `:name*` at the end matches the rest. */
   readonly path: string
-  /** Whether the route requires write access, which means the token if the peer has one. */
+  /** Whether the route requires write access. If the peer has an access token, the client must then send it. */
   readonly writes: boolean
   /** Whether the route is available without read access. Only set this if it reveals nothing about the cluster. */
   readonly open?: boolean
   /**
-   * Whether to skip the `Host` and `Origin` checks. Load balancers send arbitrary hosts in health checks, and the
-   * dashboard has to load in order to explain why its data requests fail.
+   * Whether to skip the `Host` and `Origin` checks. Health checks need this because load balancers send arbitrary
+   * hosts. The dashboard's assets need it so that the page can load and explain why its data requests are rejected.
    */
   readonly anyHost?: boolean
   /** Whether OPTIONS is handled like GET. HAProxy uses OPTIONS for health checks by default. */
@@ -38,7 +38,10 @@ export interface Route {
   readonly handler: (exchange: Exchange) => void | Promise<void>
 }
 
-/** The result of a lookup: a route with its path parameters, or the methods that the path supports. */
+/**
+ * The result of a route lookup: either the route with its path parameters or, if no route matches, the methods that the
+ * path supports.
+ */
 export type RouteMatch =
   | { readonly route: Route; readonly parameters: ReadonlyMap<string, string> }
   | { readonly allowed: readonly string[] }

@@ -57,12 +57,12 @@ export class HTTPServer implements HTTPService {
   readonly #cleanups: (() => void)[] = []
   readonly #work: Dispatcher
   readonly #closing = new AbortController()
-  /** The responses that a shutdown with `grace` waits for. */
+  /** The pending responses that a graceful shutdown waits for. */
   readonly #awaitedOnShutdown = new WeakSet<ServerResponse>()
   #isDraining = false
 
   constructor(port: PeerPort, options: HTTPServerOptions) {
-    // Each open stream adds a listener, and Node.js would warn about more than ten.
+    // Each open event stream adds an abort listener, so disable Node's warning about more than ten listeners.
     setMaxListeners(0, this.#closing.signal)
     const routes = getRouteTable(port)
     const ownGuard = new Guard(options)
@@ -113,8 +113,9 @@ export class HTTPServer implements HTTPService {
   }
 
   /**
-   * Registers a request for graceful shutdown. GET requests that arrive during the grace period neither extend it nor
-   * close the port, because monitors keep polling and proxies retry such requests.
+   * Marks a request as one that a graceful shutdown waits for, and reports requests other than GET to the `PortCloser`.
+   * Event streams are not awaited. Neither are GET requests that arrive during the grace period, because monitoring
+   * tools keep polling and proxies can safely retry a GET.
    */
   #onRouteStart(port: PeerPort, { method, responses }: Route, response: ServerResponse): void {
     if (method !== 'GET') PortCloser.of(port).onRequest()
@@ -135,7 +136,8 @@ export class HTTPServer implements HTTPService {
   }
 
   /**
-   * Whether a missing worker is likely to return, because it has served before or its app is supposed to be running.
+   * Whether a service's missing worker is likely to return, because the service was available before or belongs to an
+   * app that is supposed to be running.
    */
   #isTemporarilyUnavailable(port: PeerPort, service: string, target: string | undefined): boolean {
     if (target !== undefined) {

@@ -6,16 +6,22 @@ import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
 import { maxShares } from './counter-totals.js'
 
-/** The approximate number of bytes that one share counts toward `maxSharedBytes`. */
+/** The approximate size of one counter share, in bytes, as counted toward `maxSharedBytes`. */
 const estimatedShareBytes = entryOverheadBytes + 24
 /**
- * Warn once extra shares use this fraction of the limit. It is low because existing shares can't be merged without
- * downtime.
+ * The fraction of `maxSharedBytes` that surplus counter shares may use before a warning is reported. It is low so that
+ * the warning comes early, because existing shares can't be merged without downtime.
  */
 const warningFraction = 1 / 5
-/** A share can arrive before its peer is known, so a check waits this long for the member list to catch up. */
+/**
+ * How long to delay the growth check. A counter share can arrive before the peer that wrote it is known, so the member
+ * list needs time to catch up.
+ */
 const checkDelayMs = 5_000
-/** While its cause persists, the warning is counted and listed as a problem again at this interval. */
+/**
+ * How often the warning is reported again while its cause persists, so that it is counted again and stays in the peer's
+ * problem list.
+ */
 const warningIntervalMs = 120_000
 
 const cleanupAdvice = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
@@ -28,8 +34,8 @@ export interface CounterGrowthMonitorDeps {
 }
 
 /**
- * Warns well before the shares that restarted processes leave behind in counters reach a limit. It keeps running
- * totals, so it never scans the counters.
+ * Warns when counters accumulate too many shares, well before they reach a limit. This happens because a restarted
+ * process can leave its old shares behind. The monitor keeps running totals, so it never scans the counters.
  */
 export class CounterGrowthMonitor {
   /** Whether there are so many shares that a warning may be needed. */
@@ -38,11 +44,12 @@ export class CounterGrowthMonitor {
   #shareCount = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
   readonly #countersWithMoreShares: number[] = []
-  /** The latest counter to have reached half of `maxShares`. */
+  /** The counter that most recently reached half of `maxShares`, if it is still that large. */
   #oversizedCounter: Table | undefined
   /**
-   * The number of shares per counter that is normal for this cluster. The peak is kept, because writer IDs in flight
-   * aren't counted.
+   * The number of shares per counter that is normal for this cluster, based on its number of peers and writer IDs. It
+   * never decreases, because an ID that is being handed from one peer to another would be missing from the current
+   * count.
    */
   #expectedShares = 1
   #isRunning = false
@@ -71,7 +78,10 @@ export class CounterGrowthMonitor {
     if (counter === this.#oversizedCounter && counter.size < maxShares / 2) this.#oversizedCounter = undefined
   }
 
-  /** Warnings wait until the peer is running, because only then are they listed as problems. */
+  /**
+   * Starts or stops the periodic checks. They only run while the peer is running, because a warning isn't added to its
+   * problem list at other times.
+   */
   setRunning(isRunning: boolean): void {
     this.#isRunning = isRunning
     this.check()
@@ -88,7 +98,10 @@ export class CounterGrowthMonitor {
     this.#expectedShares = Math.max(this.#expectedShares, tables.peakPeerCount, view.liveWriterIds)
   }
 
-  /** Warns if needed. Repeats while there are many shares, because maps can use up the rest of the limit. */
+  /**
+   * Reports a warning if counter shares use too much memory. The check repeats as long as there are many shares,
+   * because even if they stop growing, maps can use up the rest of `maxSharedBytes`.
+   */
   check(): void {
     const { gossip, clock, reporter } = this.#deps
     this.#cancelTimer?.()
@@ -110,10 +123,11 @@ export class CounterGrowthMonitor {
       )
     }
     const { valueBytes, limitBytes } = tables.stats
-    // A process that adds shares to its disk on every start may never run long enough to count its peers.
+    // If every restart adds shares to the `persistShared` directory, warn regardless of the cluster's size, because the
+    // process may never run long enough to learn how many peers there are.
     const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedBeforeJoin)
-    // Peers that never increment a counter inflate the expected number of shares, so it is ignored once half of the
-    // limit is used.
+    // Peers that never increment a counter make `#expectedShares` too high, so ignore it once half of `maxSharedBytes`
+    // is used.
     const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#hasTooManyShares(this.#expectedShares))
     if (!growsDisk && !isGrowing) return undefined
     return `counter shares use about ${this.#extraShareBytes(1)} of the ${limitBytes} bytes in maxSharedBytes`
@@ -148,7 +162,10 @@ export class CounterGrowthMonitor {
     }
   }
 
-  /** The size of all shares other than the first `count` in each counter. */
+  /**
+   * Returns the estimated total size of all counter shares in bytes, excluding the first `count` shares of each
+   * counter.
+   */
   #extraShareBytes(count: number): number {
     let shares = this.#shareCount
     for (let n = 0; n < count; n++) shares -= this.#countersWithMoreShares[n] ?? 0

@@ -8,26 +8,29 @@ import { ExactSum } from './exact-sum.js'
 /** Maximum size of an encoded share, in bytes. */
 export const maxShareBytes = 64
 /**
- * Maximum number of shares per counter. At the limit, a process without a share can't increment it. Shares outlive
- * their processes, so a process that crash-loops for days would otherwise exhaust the memory of every peer.
+ * Maximum number of shares per counter. Once a counter reaches it, processes that have no share yet can't add to the
+ * counter. Shares outlive their processes, so without this limit, a process that crash-loops for days would exhaust the
+ * memory of every peer.
  */
 export const maxShares = 100_000
 
 /**
- * Computes the totals of a peer's counters. A counter has a share for each process that has ever added to it, so a
- * counter with more than a few shares keeps a running sum, in which each change replaces one term. The sum is exact, so
- * rounding errors don't accumulate.
+ * Computes the values of a peer's counters. A counter has a share for each process that has ever added to it, so
+ * summing them on every read can be slow. For counters with more than a few shares, this class keeps a running sum and
+ * updates it whenever a share changes. The sum is exact, so rounding errors don't accumulate.
  */
 export class CounterTotals {
   readonly #runningSums = new WeakMap<Table, ExactSum>()
 
   /**
-   * Called when a counter's share has been set or deleted. `former` is the record of the row's previous share, if any.
+   * Updates a counter's running sum after a share has been set or deleted. `previous` is the record that the row held
+   * before, if it had a value.
    */
   handleShareChange(table: Table, row: number, previous: RecordRange | undefined): void {
     const sum = this.#runningSums.get(table)
     if (sum === undefined) {
-      // Deleted shares are counted too, because a read would have to scan them.
+      // Start a running sum once the table has too many rows to scan on each read. That includes the rows of deleted
+      // shares.
       if (table.rowCount <= thresholds.maxSummedShares) return
       crossings.maxSummedShares++
       return void this.#runningSums.set(table, sumShares(table))
@@ -37,15 +40,15 @@ export class CounterTotals {
   }
 
   /**
-   * Returns a counter's value. It is clamped to a finite number, because concurrent increments can overflow in
-   * combination.
+   * Returns a counter's value. It is clamped to a finite number, because concurrent increments that are each valid can
+   * overflow when they are combined.
    */
   get(table: Table): number {
     const { value } = this.#runningSums.get(table) ?? sumShares(table)
     return Math.max(-Number.MAX_VALUE, Math.min(Number.MAX_VALUE, value))
   }
 
-  /** Whether the sum would still be finite if `replaced` were changed to `share`. */
+  /** Whether a counter's value would still be finite if one of its shares changed from `replaced` to `share`. */
   staysFinite(table: Table, replaced: number, share: number): boolean {
     return Number.isFinite((this.#runningSums.get(table)?.copy() ?? sumShares(table)).add(-replaced).add(share).value)
   }
@@ -57,14 +60,14 @@ function sumShares(table: Table): ExactSum {
   return sum
 }
 
-/** Returns the share in a row, or 0 if the row is a deletion or -1. */
+/** Returns the share stored in a table row. Returns 0 if the share was deleted, or if `row` is -1 (not found). */
 export function shareAt(table: Table, row: number): number {
   return row >= 0 && table.stateAt(row) === State.value ? decodeShare(table.at(row).record) : 0
 }
 
 /**
- * Decodes a share, treating anything but a finite number as 0. This runs inside the protocol, so it must not throw or
- * report errors.
+ * Decodes a share, treating anything but a finite number as 0. The gossip protocol calls this while it applies an
+ * update, so it must not throw or report errors.
  */
 function decodeShare(record: Uint8Array): number {
   try {

@@ -25,7 +25,7 @@ export class Counter extends EventEmitter<CounterEvents> {
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   /** The counter's table, or undefined while it has no entries. */
   #table: Table | undefined
-  /** The cached sum, and the table's `changes` when it was computed. */
+  /** The cached value of the counter. It is valid while the table's `changes` count equals `#cachedChangeCount`. */
   #cachedSum = 0
   #cachedChangeCount = -1
   /** The last value that was emitted to listeners. */
@@ -94,7 +94,8 @@ export class Counter extends EventEmitter<CounterEvents> {
     }
     const previousShare = table === undefined ? 0 : shareAt(table, table.find(writerId))
     const share = previousShare + amount
-    // Only a huge amount can overflow the sum, because near the largest double, smaller amounts are lost to rounding.
+    // Only check the sum for overflow if the amount is huge, because near the largest double, smaller amounts are lost
+    // to rounding.
     const mayOverflow = table !== undefined && Math.abs(amount) > 1e290
     if (
       !Number.isFinite(share) ||

@@ -6,7 +6,7 @@
 export class ExactSum {
   /** The non-overlapping partial sums, smallest first. */
   #partialSums: number[] = []
-  /** Terms that are large enough to overflow the partial sums are scaled down and summed separately. */
+  /** A separate, scaled-down sum of the terms that are large enough to overflow the partial sums. */
   #largeTermSum: ExactSum | undefined
 
   add(term: number): this {

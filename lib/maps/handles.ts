@@ -3,22 +3,22 @@ import { EventEmitter } from 'node:events'
 /** The object through which the application uses a map, a counter or a presence list. */
 export interface Handle {
   readonly name: string
-  /** Whether the handle has state other than its listeners. */
+  /** Whether the handle holds state, other than listeners, that would be lost if it were garbage-collected. */
   readonly isInUse?: boolean
   eventNames(): readonly unknown[]
 }
 
 /**
- * Caches the handles of one kind by name, so that the application always sees the same handle for a name. A handle that
- * can be recreated is held weakly, because it takes more memory than a small table, and an application may read an
- * unbounded number of names.
+ * Caches map, counter or presence handles by name, so that the application always sees the same object for a name. A
+ * handle without listeners or other state is held weakly and recreated on demand, because it takes more memory than a
+ * small table, and an application may read an unbounded number of names.
  */
 export class HandleCache<T extends Handle> {
   readonly #create: (name: string) => T
   readonly #strongRefs = new Map<string, T>()
   readonly #weakRefs = new Map<string, WeakRef<T>>()
   readonly #finalizer = new FinalizationRegistry<string>((name) => {
-    // The name may have a new handle by now.
+    // Check first, because a new handle may have been created for this name since the old one was collected.
     if (this.find(name) === undefined) this.#weakRefs.delete(name)
   })
 
@@ -41,7 +41,7 @@ export class HandleCache<T extends Handle> {
     return this.#strongRefs.get(name) ?? this.#weakRefs.get(name)?.deref()
   }
 
-  /** The handles that are held strongly. */
+  /** The handles that are protected from garbage collection because they have listeners or other state. */
   get retained(): ReadonlyMap<string, T> {
     return this.#strongRefs
   }
@@ -55,8 +55,8 @@ export class HandleCache<T extends Handle> {
 }
 
 /**
- * The handles on which `setMaxListeners` was called. Comparing with the default limit wouldn't reveal this, because the
- * default can change later.
+ * The handles on which `setMaxListeners` was called. They are tracked explicitly, because a handle's limit may equal
+ * the default now, but must survive if the default changes later.
  */
 const handlesWithListenerLimit = new WeakSet<Handle>()
 
@@ -72,8 +72,8 @@ const listenerMethods = [
 ] as const
 
 /**
- * Calls `changed` whenever the listeners of an instance of a class change. A `newListener` listener wouldn't work for
- * this, because `removeAllListeners()` removes it too.
+ * Patches an emitter class so that `onChange` is called whenever an instance's listeners change. Listening for the
+ * `newListener` event wouldn't work, because `removeAllListeners()` removes that listener too.
  */
 export function afterListenerChange<T extends Handle>(prototype: T, onChange: (handle: T) => void): void {
   for (const method of listenerMethods) {

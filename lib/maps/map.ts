@@ -52,7 +52,8 @@ export interface SharedMapEvents<V = unknown> {
 }
 
 /**
- * The extra bytes that a value needs if it is copied to another log for release 1.1.0: the flags and the writer's name.
+ * The part of `maxValueBytes` that is reserved for a value's flags and its writer's name. They need that space when the
+ * value is copied to another peer's log for compatibility with release 1.1.0.
  */
 const copyOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
 
@@ -73,8 +74,8 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** The map's table, or undefined while it has no entries. */
   #table: Table | undefined
   /**
-   * Created lazily to save memory, because an application may open many maps synchronously, and their handles can't be
-   * garbage-collected until it yields.
+   * The callbacks of the open `watch()` streams. The set is created lazily to save memory, because an application may
+   * open many maps synchronously, and none of them can be garbage-collected until it yields to the event loop.
    */
   #watchers: Set<(change: SharedChange<V>) => void> | undefined
 
@@ -223,7 +224,8 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /**
-   * Defers the table lookup, so that, as with a Map, the iterator includes keys that are set before its first `next()`.
+   * Iterates over the keys of a map that has no table yet. The table is looked up on the first `next()`, so that, as
+   * with a native Map, the iterator includes keys that are set before then.
    */
   *#lazyKeys(): IterableIterator<string> {
     yield* this.#sharedTables.keys(this.#table)

@@ -30,7 +30,8 @@ export interface PresenceEvents<M = unknown> {
 }
 
 /**
- * The period from when a peer starts or comes back until it stops. All of its entries expire when the period ends.
+ * One continuous period in which a peer is considered alive, from when it starts or reconnects until it stops or
+ * becomes unreachable. All of the peer's presence entries expire when the session ends.
  *
  * @internal
  */
@@ -54,13 +55,12 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   readonly #sharedTables: SharedTables
   readonly #tracker: PresenceTracker
   /**
-   * The entries by name. An entry whose session has ended is hidden until it is removed and its `leave` event is
-   * emitted.
+   * The entries for each name, with the peer session that each belongs to. Once a session has ended, its entries are
+   * hidden from readers until they are removed and their `leave` events are emitted.
    */
   readonly #entriesByName = new Map<string, Map<PresenceEntry<M>, PeerSession>>()
   /**
-   * The cached number of visible names. It is recomputed after a {@link PeerSession} ends, because that can hide many
-   * names.
+   * The cached value of `size`. It is recomputed after any {@link PeerSession} ends, because that can hide many names.
    */
   #cachedSize = 0
   #cachedEndedSessions = -1
@@ -130,7 +130,8 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   /**
-   * The number of names, including hidden ones. Unlike `size`, it never requires a scan.
+   * The number of names, including those whose peers are gone but whose entries haven't been removed yet. Unlike
+   * `size`, it never requires a scan.
    *
    * @internal
    */
@@ -139,7 +140,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   /**
-   * Returns a copy of the names, including hidden ones.
+   * Returns a copy of the names, including those whose peers are gone but whose entries haven't been removed yet.
    *
    * @internal
    */
@@ -182,7 +183,10 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     return false
   }
 
-  /** Copies the entries, because a local entry's `peer` is a getter, which would be printed without its value. */
+  /**
+   * Yields the entries for `util.inspect`. They are copied, because a local entry's `peer` is a getter, which would be
+   * printed without its value.
+   */
   *#entriesForInspect(): IterableIterator<[string, PresenceEntry<M>[]]> {
     for (const name of this.names()) yield [name, this.get(name).map(({ peer, meta }) => ({ peer, meta }))]
   }
@@ -197,9 +201,15 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 }
 
-/** The key prefix for entries. It is followed by the list name, the name and a sequence number, separated by NULs. */
+/**
+ * The prefix of the per-peer keys that store presence entries. It is followed by the list's name, the tracked name and
+ * a sequence number, separated by NULs.
+ */
 const presencePrefix = '\0p'
-/** The delay before a returning peer's entries are restored, because it may have removed some while it was away. */
+/**
+ * How long to wait before restoring the entries of a peer that has reconnected. It may have removed some while it was
+ * unreachable, and those deletions need time to arrive.
+ */
 const restoreDelayMs = 1_000
 
 /** The dependencies of {@link PresenceTracker}. */
@@ -217,31 +227,34 @@ export interface PresenceTrackerDeps {
   decode(peer: string, value: BorrowedBytes): unknown
 }
 
-/** The entries from one session of a peer. */
+/** A peer session, together with the presence entries that belong to it. */
 interface PeerEntries extends PeerSession {
   /** The peer's name, or an empty string for the local peer. */
   readonly peer: string
-  /** The entries, by stored key. */
+  /** The entries, indexed by the per-peer key that stores each one. */
   readonly entries: Map<string, PresenceEntry>
   /** Cancels the pending restore of the entries from an earlier session. */
   cancelRestore?: () => void
 }
 
 /**
- * Tracks the presence entries of all peers. An entry is a key in its peer's log, and is valid while that peer is alive,
- * so a dead peer's entries all expire together. Their `leave` events are emitted in slices, and later changes from that
- * peer wait for them.
+ * Tracks the presence entries of all peers. Each entry is stored as a key in its peer's log, and is only valid while
+ * that peer is alive, so a dead peer's entries all expire together. Their `leave` events are spread over several event
+ * loop iterations, and any later changes from the same peer are queued behind them.
  */
 export class PresenceTracker {
-  /** The number of sessions that have ended while they had entries. */
+  /**
+   * The number of peer sessions that have ended while they had entries. Presence lists use it to invalidate their
+   * cached size.
+   */
   endedSessionCount = 0
   readonly #deps: PresenceTrackerDeps
   readonly #localSession: PeerEntries = { peer: '', isOver: false, entries: new Map() }
   /** The current sessions of the other live peers, by peer name. */
   readonly #liveSessions = new Map<string, PeerEntries>()
   /**
-   * The presence keys of other peers, live or not, so that restoring a returning peer's entries doesn't require
-   * scanning its whole log.
+   * The presence keys of each other peer, whether it is alive or not. With this index, restoring the entries of a peer
+   * that reconnects doesn't require scanning its whole log.
    */
   readonly #keysByPeer = new Map<string, Set<string>>()
   readonly #slices = new Slices()
@@ -314,7 +327,9 @@ export class PresenceTracker {
     this.#applyInOrder(peer, (session) => this.#removeEntry(session, key))
   }
 
-  /** Changes a live peer's entry, after any tasks that are already queued for that peer. */
+  /**
+   * Applies a change to a live peer's entries. If tasks are already queued for that peer, the change waits behind them.
+   */
   #applyInOrder(peer: string, change: (session: PeerEntries) => void): void {
     const session = this.#liveSessions.get(peer)
     if (session === undefined) return
@@ -322,7 +337,10 @@ export class PresenceTracker {
     else change(session)
   }
 
-  /** Marks a peer as alive. If it was alive before, its entries are still known and are restored after a delay. */
+  /**
+   * Starts a session for a peer that is now alive. If it is reconnecting, its earlier entries are still known, and are
+   * restored after a delay.
+   */
   #startSession(peer: string): void {
     const session: PeerEntries = this.#liveSessions.get(peer) ?? { peer, isOver: false, entries: new Map() }
     this.#liveSessions.set(peer, session)
@@ -369,7 +387,8 @@ export class PresenceTracker {
   readonly #runSlice = (): void => {
     const wasIdle = this.#slices.isIdle
     this.#slices.run()
-    // One final, idle slice resets the step budget for the next task.
+    // Run once more after the last task has finished. That idle run resets the step budget, so that the next task can
+    // start immediately.
     this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)
   }
 
@@ -399,8 +418,8 @@ interface ParsedKey {
 }
 
 /**
- * Splits a stored key into its list and name, or returns undefined if it is malformed. `String.split` would be several
- * times slower.
+ * Splits a presence key into the list's name and the tracked name, or returns undefined if it is malformed.
+ * `String.split` would be several times slower.
  */
 function parseKey(key: string): ParsedKey | undefined {
   const middle = key.indexOf('\0', presencePrefix.length)
@@ -409,7 +428,10 @@ function parseKey(key: string): ParsedKey | undefined {
   return { list: key.slice(presencePrefix.length, middle), name: key.slice(middle + 1, end < 0 ? key.length : end) }
 }
 
-/** `peer` is a getter because the local peer's name isn't final until it has started. */
+/**
+ * Creates an entry for the local peer. Its `peer` property is a getter, because the peer's name isn't final until it
+ * has started.
+ */
 function createLocalEntry(owner: Pick<PresenceTrackerDeps, 'name'>, meta: unknown): PresenceEntry {
   return {
     get peer() {

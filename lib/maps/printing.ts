@@ -8,8 +8,8 @@ export type InspectContent = { readonly kind: string; readonly name: string } & 
       readonly size: number
       readonly entries: Iterable<readonly [string, unknown]>
       /**
-       * The number of nesting levels that wrap the application's own data. They don't count toward the inspection
-       * depth.
+       * The number of nesting levels that the library adds around the application's own data. They don't count toward
+       * the `depth` option of `util.inspect`.
        */
       readonly wrapperDepth?: number
     }
@@ -37,7 +37,7 @@ function format(content: InspectContent, depth: number, options: InspectOptions)
   const { size, entries, wrapperDepth = 0 } = content
   const maxShown = options.maxArrayLength ?? Infinity
   const shown = new Map<string, unknown>()
-  // Decoding all entries of a large map would block the event loop.
+  // Stop at `maxArrayLength` entries, because decoding all entries of a large map would block the event loop.
   if (maxShown > 0) for (const [key, value] of entries) if (shown.set(key, value).size >= maxShown) break
   const text = inspect(shown, { ...options, depth: depth + wrapperDepth })
   const rest = shown.size >= maxShown && size > shown.size ? ` and ${size - shown.size} more` : ''

@@ -13,7 +13,10 @@ import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, PresenceTracker } from './presence.js'
 import { SharedTables, type SharedDataDeps } from './shared-tables.js'
 
-/** Reading a counter takes about as long as this many steps of encoding a response. */
+/**
+ * The cost of reading a counter, in the steps by which a streamed HTTP response is time-sliced. One step encodes one
+ * piece of the response.
+ */
 const stepsPerCounter = 48
 
 /** A map or a presence list, with its number of keys. */
@@ -36,7 +39,7 @@ export class SharedRegistry implements PeerObserver {
     (name) => new Presence(this.tables, this.#presences, this.presenceTracker, name),
   )
 
-  /** @param deleted called when another peer has deleted a key that it had adopted with `believe` */
+  /** @param onBeliefDeleted called when another peer has deleted a key that it had adopted with `believe` */
   constructor(peer: SharedDataDeps, onBeliefDeleted: (key: string) => void) {
     this.tables = new SharedTables(peer, {
       onTableChange: (table, change) => {
@@ -44,7 +47,7 @@ export class SharedRegistry implements PeerObserver {
         handles?.find(table.name)?.setTable(change === 'added' ? table : undefined)
       },
       onRowChange: (table, row) => {
-        // Only strongly held maps need to be notified, because a weakly held one has no listeners.
+        // Only notify maps that the cache holds strongly, because the others have no listeners.
         if (table.prefix[1] === 'M') this.#maps.retained.get(table.name)?.handleChange(table, row)
         else if (table.prefix[1] === 'C') this.#counters.find(table.name)?.handleChange()
         else if (table === this.#beliefDeletions) {
@@ -100,8 +103,8 @@ export class SharedRegistry implements PeerObserver {
   }
 
   /**
-   * Yields each counter with its value, followed by undefined for each slice step that it costs. Doesn't create
-   * {@link Counter} objects.
+   * Yields each counter's name and value, without creating {@link Counter} objects. Each counter is followed by
+   * `stepsPerCounter` undefined values, so that a time-sliced consumer accounts for the cost of reading it.
    */
   *walkCounters(): Iterable<{ readonly name: string; readonly value: number } | undefined> {
     // Iterate over a copy, so that the walk finishes even if counters keep being added.
@@ -117,7 +120,7 @@ export class SharedRegistry implements PeerObserver {
     return iterateSizes([...this.#store.ofKind('M')])
   }
 
-  /** Returns each presence list's name and number of names. */
+  /** Returns the name and size of each presence list. */
   presenceSizes(): Iterable<CollectionSize> {
     return Array.from(this.#presences.retained.values(), ({ name, storedSize }) => ({ name, size: storedSize }))
   }
@@ -132,7 +135,10 @@ export class SharedRegistry implements PeerObserver {
     return this.#store.known('M', name) !== undefined
   }
 
-  /** Iterates over a map's keys like `Table.walkKeys`. Yields nothing if the map doesn't exist. */
+  /**
+   * Yields each key in a map, and undefined for each tombstone (see `Table.walkKeys`). Yields nothing if the map
+   * doesn't exist.
+   */
   mapKeys(name: string): Iterable<string | undefined> {
     return this.#store.known('M', name)?.walkKeys(this.tables.peer.clock.now()) ?? []
   }
@@ -150,13 +156,13 @@ export class SharedRegistry implements PeerObserver {
     return { value, bytes: record.length, version: readTimestamp(record), expiresAt: this.tables.toUnixTime(deadline) }
   }
 
-  /** Number of entries of each kind. */
+  /** Returns the total numbers of map entries, counter shares and presence entries. */
   countEntries(): { map: number; counter: number; presence: number } {
     const count = (kind: 'M' | 'C'): number => [...this.#store.ofKind(kind)].reduce((sum, { size }) => sum + size, 0)
     return { map: count('M'), counter: count('C'), presence: this.presenceTracker.size }
   }
 
-  /** Sizes of maps and counters, and their limit. */
+  /** The memory used by maps and counters, and the limit that applies to it. */
   get stats(): TableStore['stats'] {
     return this.#store.stats
   }
@@ -179,7 +185,7 @@ export class SharedRegistry implements PeerObserver {
   }
 
   started(): void {
-    // Defer this, because the observer that lists problems starts after this one.
+    // Defer this, because the peer's problem list is only enabled after this hook has run, and would miss a warning.
     this.tables.defer(() => this.tables.growthMonitor.setRunning(true))
   }
 
@@ -188,7 +194,10 @@ export class SharedRegistry implements PeerObserver {
     this.presenceTracker.stop()
   }
 
-  /** Checks counter growth once more, because even a canceled start has loaded the saved shares. */
+  /**
+   * Checks for excessive counter shares one last time. This covers a cancelled start, in which the peer never ran but
+   * did load the saved shares.
+   */
   stopped(): void {
     this.tables.growthMonitor.check()
   }
@@ -196,8 +205,8 @@ export class SharedRegistry implements PeerObserver {
   notices(batch: readonly Notice[]): void {
     this.presenceTracker.handleNotices(batch)
     const { growthMonitor } = this.tables
-    // Check a founder immediately, because it has no members to wait for, and may be a short-lived job that is about to
-    // exit.
+    // If this peer has just founded a cluster, check for excessive counter shares without the usual delay. There is no
+    // member list to wait for, and the process may be a short-lived script that is about to exit.
     if (growthMonitor.isCheckDue && batch.some(({ kind }) => kind === 'founded'))
       this.tables.defer(() => growthMonitor.check())
   }
@@ -208,7 +217,10 @@ function validateName(name: unknown): string {
   throw invalidArgument('name', name, 'a non-empty string without NUL', 'ERR_KEY')
 }
 
-/** Reads each size lazily. `all` is a copy, so the iteration finishes even if more collections are added. */
+/**
+ * Yields each collection's name and size, reading the size lazily. `all` must be a copy, so that the iteration finishes
+ * even if more collections are added.
+ */
 function* iterateSizes(all: readonly CollectionSize[]): Iterable<CollectionSize> {
   for (const { name, size } of all) yield { name, size }
 }

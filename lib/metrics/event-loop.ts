@@ -8,7 +8,7 @@ const windowMs = 30_000
 const quantiles = [0.5, 0.99, 1] as const
 const nsPerSecond = 1e9
 
-/** Measures the delay and the utilisation of the event loop, from `start` to `stop`. */
+/** Measures event loop delay and utilization between `start` and `stop`. */
 export class EventLoopMonitor {
   #currentWindow: IntervalHistogram | undefined
   #previousWindow: IntervalHistogram | undefined
@@ -18,8 +18,8 @@ export class EventLoopMonitor {
   #pastSampleCount = 0
   #pastDelaySum = 0
   /**
-   * The highest sum reported so far. A timer that fires early lowers the mean, and a decreasing sum would look like a
-   * counter reset.
+   * The highest total delay reported so far. The total is derived from the mean, which drops when a timer fires early,
+   * and Prometheus would treat a decrease as a counter reset.
    */
   #reportedSum = 0
 
@@ -56,8 +56,8 @@ export class EventLoopMonitor {
     this.#pastDelaySum += totalDelaySeconds(this.#previousWindow)
     this.#previousWindow = ending
     this.#currentWindow = startHistogram()
-    // The windows overlap. The old one has yet to record a stall that delayed this timer, and the new one records
-    // nothing before its first tick.
+    // Keep the old histogram running briefly. It has yet to record any stall that delayed this timer, and the new one
+    // records nothing before its first tick.
     setTimeout(() => setImmediate(() => ending?.disable()), resolutionMs).unref()
   }
 

@@ -15,7 +15,8 @@ export interface Exposition {
 }
 
 /**
- * Shared by all peers in the process, because each additional registry would add another garbage collection observer.
+ * The registry for process-level metrics. It is shared by all peers in the process, because each additional registry
+ * would add another garbage collection observer.
  */
 let processMetrics: Registry | undefined
 

@@ -8,7 +8,10 @@ import type { PeerPort } from '../peer/port.js'
 export type Labels = Readonly<Record<string, string>>
 
 interface FamilyMetadata {
-  /** The metric name. By Prometheus convention, it ends with a base unit, and with `_total` for counters. */
+  /**
+   * The metric name. By Prometheus convention, it ends with a base unit such as `_seconds`, followed by `_total` for
+   * counters.
+   */
   readonly name: string
   readonly help: string
   /** The label names of each sample. */
@@ -18,14 +21,14 @@ interface FamilyMetadata {
 /** A metric that only increases. */
 export interface CounterFamily extends FamilyMetadata {
   readonly type: 'counter'
-  /** Called for each scrape. */
+  /** Returns the current samples. Called for each scrape. */
   readonly read: () => Iterable<readonly [Labels, number]>
 }
 
 /** A metric that can increase and decrease. */
 export interface GaugeFamily extends FamilyMetadata {
   readonly type: 'gauge'
-  /** Called for each scrape. If it returns a promise, that promise must not reject. */
+  /** Returns the current samples. Called for each scrape. If it returns a promise, that promise must not reject. */
   readonly read: () => Iterable<readonly [Labels, number]> | Promise<Iterable<readonly [Labels, number]>>
 }
 

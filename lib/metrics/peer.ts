@@ -4,7 +4,8 @@ import { counter, byLabel, type Family, gauge, histogram, unlabeled } from './fa
 /** The metrics of the peer itself: membership, state, anti-entropy and network traffic. */
 export function peerFamilies(counters: Counters): Family[] {
   let counted: ReturnType<Counters['census']> | undefined
-  // Cache the census until the next microtask, because a scrape reads all families together and needs only one.
+  // Counting all peers and keys is needed by several metrics, so cache the result until the next microtask. A scrape
+  // reads them all synchronously.
   const census = (): ReturnType<Counters['census']> => {
     if (counted === undefined) queueMicrotask(() => (counted = undefined))
     return (counted ??= counters.census())

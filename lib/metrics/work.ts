@@ -10,7 +10,7 @@ import { callCodes, enqueueCodes, serveCodes, namesWithoutCounts, withZeros } fr
  */
 const maxServiceLabels = 64
 
-/** The metrics of calls: `calls` for the caller, `serves` for the worker. */
+/** The metrics for calls and jobs. `call*` metrics are measured at the caller, and `serve*` metrics at the worker. */
 export function workFamilies(router: () => MessageRouter | undefined): Family[] {
   const called = (): OutcomeCounts['services'] => router()?.client.outcomes?.services ?? new Map()
   const served = (): OutcomeCounts['services'] => router()?.server.runner.outcomes?.services ?? new Map()
@@ -72,7 +72,11 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
   ]
 }
 
-/** @param expected services that are exported even before their first call */
+/**
+ * Yields a sample for each service and outcome (`ok` or an error code).
+ *
+ * @param expected services that are exported with zero counts even before their first call
+ */
 function* outcomeSamples(
   services: OutcomeCounts['services'],
   codes: readonly string[],

@@ -1,18 +1,18 @@
 /**
- * The series that are exported as 0 before their first event. `increase()` and `rate()` need an earlier sample, so they
- * would miss anything that a series has already counted when it first appears.
+ * Defines the time series that are exported as 0 before their first event. Prometheus's `increase()` and `rate()` need
+ * an earlier sample, so they would otherwise miss a series' first events.
  */
 import { errorCodes, type ErrorCode } from '../common/errors.js'
 import type { LossKind } from '../common/warnings.js'
 import { otherServicesLabel } from '../work/stats.js'
 
-/** The codes for invalid arguments, which are thrown before a call is counted. */
+/** The error codes for invalid arguments. These errors are thrown before a call is counted, so they need no series. */
 const argumentCodes: ReadonlySet<ErrorCode> = new Set(['ERR_PORT', 'ERR_ADDRESS', 'ERR_KEY', 'ERR_OPTION'])
 
 /** The codes with which a call can fail. */
 export const callCodes = errorCodes.filter((code) => !argumentCodes.has(code))
 
-/** The codes with which a worker can finish or reject a call. The omitted ones arise only at the caller. */
+/** The error codes with which a worker can finish or reject a call. The excluded codes only arise at the caller. */
 export const serveCodes = callCodes.filter(
   (code) => !['ERR_OVERLOAD', 'ERR_STOPPED', 'ERR_ABORTED', 'ERR_QUEUE'].includes(code),
 )
@@ -27,7 +27,7 @@ export const enqueueCodes: readonly ErrorCode[] = [
   'ERR_QUEUE',
 ]
 
-/** The codes with which each kind of loss is reported. */
+/** The error codes that can occur for each kind of lost item in `telepathine_losses_total`. */
 export const lossCodes: Readonly<Record<LossKind, readonly ErrorCode[]>> = {
   writes: ['ERR_STOPPED', 'ERR_TIMEOUT'],
   requests: ['ERR_STOPPED'],
@@ -52,8 +52,9 @@ export function withZeros(
 }
 
 /**
- * Returns the expected services or apps that have no counts yet. They use only the label slots that counted names leave
- * free, so they never displace one. The rest are represented by `_other`.
+ * Returns the names of the expected services or apps that have no counts yet, so that they can be exported as 0. Only
+ * `max` names get their own label value, and names with counts take priority. Any that don't fit are represented by
+ * `_other`.
  */
 export function namesWithoutCounts(
   counted: ReadonlyMap<string, unknown>,

@@ -34,8 +34,8 @@ export class LostPushError extends CallError {
 }
 
 /**
- * Emits errors as `error` events on a peer. Lost pushes, and errors that have no listener, also go to the peer's
- * reporter.
+ * Emits errors as `error` events on a peer. Lost pushes, and errors that have no listener, are also passed to the
+ * peer's warning `Reporter`.
  */
 export class PeerErrorReporter {
   readonly #peer: Telepathine

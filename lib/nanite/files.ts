@@ -14,7 +14,7 @@ import type { MissingAgent } from './mapper/job.js'
 import { OfferedFile } from './offered-file.js'
 import { checkFunction, createSnakeCaseReader } from './options.js'
 
-/** The service from which receivers read an offered file. */
+/** The name of the service through which receivers download a file from its sender. */
 const readServiceName = 'nanite file'
 /**
  * `maxConcurrentSends` limits the files that an agent sends concurrently. `maxConcurrentReceives` limits those received
@@ -22,7 +22,7 @@ const readServiceName = 'nanite file'
  */
 const maxConcurrentSends = 64
 const maxConcurrentReceives = 4
-/** Maximum number of unfinished broadcasts per agent, and of waiting offers per subscription. */
+/** Maximum number of unfinished file broadcasts per agent, and of files waiting to be received per subscription. */
 const maxPendingFiles = 10_000
 /** Maximum encoded size of `meta`, which is the same as for a dispatcher's calls. */
 const maxMetaBytes = 64 << 20
@@ -65,7 +65,7 @@ export interface FileSettings {
   readonly maxFileBytes: number
 }
 
-/** The message that offers a file to subscribers. */
+/** The message that tells subscribers that a file is available to download. */
 interface FileOffer {
   readonly id: string
   readonly bytes: number
@@ -184,8 +184,8 @@ export class FileExchange {
   }
 
   /**
-   * Files for the same destination are sent one at a time, so that a large file can't overwrite a small one that was
-   * sent later.
+   * Sends a file once the `earlier` broadcast to the same destination has finished, so that a large file can't
+   * overwrite a small one that was sent later.
    */
   async #sendAfter(earlier: Promise<unknown> | undefined, broadcast: FileBroadcast): Promise<FileDelivery> {
     await earlier?.catch(() => undefined)
@@ -243,7 +243,10 @@ export class FileExchange {
     throw new TelepathineError('ERR_VALUE', `${from} offered ${bytes} bytes but sent a different amount`)
   }
 
-  /** Waits until the sender's read service has been discovered, since its offer can arrive first. */
+  /**
+   * Waits until this peer has discovered the sender's download service. The sender's `FileOffer` can arrive before the
+   * service's advertisement.
+   */
   async #waitForSender(from: string, signal: AbortSignal): Promise<void> {
     for (;;) {
       const senders = this.#dispatcher.workers(readServiceName)

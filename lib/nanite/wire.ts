@@ -1,6 +1,9 @@
 import { Keyed, defaultKey } from './keyed.js'
 
-/** Every agent serves this one service, regardless of its actors, so that `prefetch` limits the agent as a whole. */
+/**
+ * The name of the service that every agent serves. All actors share this one service, so that the `prefetch` option
+ * limits the concurrency of the agent as a whole.
+ */
 export const serviceName = 'nanite'
 
 /**

@@ -4,8 +4,8 @@ import { errorCodeOf } from '../common/thrown.js'
 import type { DescriptorShortage } from './transport.js'
 
 /**
- * Checks whether a file descriptor is available by opening one. Socket errors aren't enough, because libuv silently
- * closes incoming connections when it has run out.
+ * Returns `EMFILE` or `ENFILE` if no file descriptor is available, which it tests by opening one. Socket errors aren't
+ * enough to detect this, because libuv silently closes incoming connections when it has run out.
  */
 export function descriptorShortage(): DescriptorShortage | undefined {
   try {

@@ -2,31 +2,43 @@ import { thresholds } from '../common/pure/thresholds.js'
 
 /** Limits for the sockets of one peer. Sizes are in bytes, durations in milliseconds. */
 export interface SocketLimits {
-  /** Maximum unsent bytes per link. A frame that would exceed it is dropped, unless the queue is empty. */
+  /**
+   * Maximum number of unsent bytes queued for one peer. A frame that would exceed it is dropped, unless the queue is
+   * empty.
+   */
   readonly maxLinkBytes: number
-  /** The link backlog at which the sender should pause. */
+  /** The number of bytes queued for a peer at which the sender should pause. */
   readonly highWaterBytes: number
-  /** The link backlog at which `drained` tells the sender to resume. */
+  /** The number of bytes queued for a peer at which the `drained` callback tells the sender to resume. */
   readonly lowWaterBytes: number
   /** Maximum total number of incoming connections. */
   readonly maxInbound: number
   /** Maximum number of incoming connections from one remote address. Loopback is exempt. */
   readonly maxInboundPerHost: number
-  /** Maximum number of incoming connections that haven't sent a hello. At the limit, a new one evicts the oldest. */
+  /**
+   * Maximum number of incoming connections that haven't sent their hello message. At the limit, a new one evicts the
+   * oldest.
+   */
   readonly maxUnidentified: number
   /** The timeout for establishing an outgoing connection. */
   readonly dialTimeoutMs: number
-  /** The timeout for each step after connecting: the first bytes, the TLS handshake and the hello. */
+  /** The timeout for each step after connecting: the first bytes, the TLS handshake and the hello message. */
   readonly helloTimeoutMs: number
-  /** The timeout for receiving the rest of a chunk, which is at most 64 KiB. */
+  /** The timeout for receiving the rest of a partly received chunk of a frame. A chunk is at most 64 KiB. */
   readonly chunkTimeoutMs: number
-  /** How long to wait for a response before explicitly requesting one from the peer. */
+  /** How long to wait for any data from a peer after sending to it, before pinging it. */
   readonly pingAfterMs: number
   /** How long to wait for a response before replacing the connection, if the OS doesn't report retransmissions. */
   readonly deadAfterMs: number
-  /** How long a connection can be idle before the side that dialed closes it, unless the peer is in the `keep` list. */
+  /**
+   * How long a connection can be idle before the side that opened it closes it. Peers passed to `Transport.keep` are
+   * exempt.
+   */
   readonly idleTimeoutMs: number
-  /** The delay before redialing a peer in the `keep` list. It doubles with each failure, up to `maxRetryDelayMs`. */
+  /**
+   * The delay before reconnecting to a peer that was passed to `Transport.keep`. It doubles with each failure, up to
+   * `maxRetryDelayMs`.
+   */
   readonly minRetryDelayMs: number
   readonly maxRetryDelayMs: number
   /**
@@ -43,7 +55,7 @@ export interface SocketLimits {
 /** The limits of every peer. Only tests change them. */
 export const defaultLimits: SocketLimits = {
   maxLinkBytes: 32 << 20,
-  // A transfer pauses at this backlog, and only `drained` lets it continue.
+  // A transfer pauses at this backlog, and resumes only when the `drained` callback is called.
   get highWaterBytes() {
     return thresholds.highWaterMarkBytes / 2
   },

@@ -21,7 +21,10 @@ export interface DatagramOptions {
   readonly traffic: Traffic
 }
 
-/** Errors that mean a lost datagram: one peer is unreachable, or a queue is full. */
+/**
+ * Error codes that only mean that a datagram was lost, because one peer is unreachable or a queue is full. They aren't
+ * reported.
+ */
 const packetLossCodes = new Set([
   'ECONNREFUSED',
   'ECONNRESET',
@@ -32,7 +35,7 @@ const packetLossCodes = new Set([
   'EPERM',
 ])
 
-/** UDP: one unconnected socket for all peers. */
+/** A single UDP socket that sends datagrams to, and receives them from, all peers. */
 export class DatagramSocket {
   readonly #socket: Socket
   readonly #family: 4 | 6
@@ -42,13 +45,14 @@ export class DatagramSocket {
   #isBound = false
   #handlers: TransportHandlers | undefined
 
-  /** @param family 6 also reaches IPv4, where the system supports mapped addresses */
+  /** @param family the IP version. An IPv6 socket also reaches IPv4 hosts if the OS supports IPv4-mapped addresses. */
   constructor(family: 4 | 6, options: DatagramOptions) {
     this.#family = family
     this.#options = options
     this.#socket = createSocket({
       type: family === 4 ? 'udp4' : 'udp6',
-      // `host` is always an IP address. The default would call dns.lookup for each datagram.
+      // Skip the default lookup, which would call `dns.lookup` for each datagram, because `host` is always an IP
+      // address.
       lookup: (host, _options, callback) => callback(null, host, family),
     })
   }
@@ -105,7 +109,10 @@ export class DatagramSocket {
     return seal === undefined ? bytes : seal.open(bytes)
   }
 
-  /** Sends a datagram, given in parts. Network errors are not reported; `traffic` counts those that are known. */
+  /**
+   * Sends the concatenation of `parts` as one datagram. Network errors aren't reported, but known failures are counted
+   * in `traffic.dropped`.
+   */
   send(to: Destination, parts: readonly Uint8Array[]): void {
     if (to.family !== 0) return this.#transmit(to.host, to.port, parts, this.#onSent)
     const { addresses } = this.#options

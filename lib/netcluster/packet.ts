@@ -15,14 +15,14 @@ export interface NCPacket<T = unknown> {
 }
 
 /**
- * The kinds of frames sent over the sockets. A message has this layout:
+ * The kinds of frames sent over the sockets. A `message` frame has this layout:
  *
  * ```
  * kind (u8) = message | broadcast (u8) | channel: length (u8), UTF-8 | event: length (u16), UTF-8 | data
  * ```
  *
- * A server that shuts down gracefully sends `closing` last, which means that it didn't accept any unacknowledged
- * message.
+ * A server that shuts down gracefully sends a `closing` frame last. This tells the agent that its unacknowledged
+ * messages weren't accepted, and are safe to resend.
  *
  * Messages between servers use the same format. Servers read only the channel, and agents with a matching listener
  * decode the rest.

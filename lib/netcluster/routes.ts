@@ -3,8 +3,9 @@ import { controlChannel } from './names.js'
 import { partialMatcher } from './pattern.js'
 
 /**
- * Maps each channel to the channels that receive its messages: the channel itself, followed by those that match
- * `propagatetochannels`. A pattern matches `control` only if it contains that word, so `.*` doesn't.
+ * Maps each channel to the channels that receive its messages: the channel itself, followed by those that match its
+ * `propagatetochannels` pattern. The `control` channel is included only if the pattern contains the word `control`, so
+ * `.*` doesn't match it.
  */
 export function buildRoutes(channels: ReadonlyMap<string, Required<NCChannelConfig>>): Map<string, readonly string[]> {
   const routes = new Map<string, readonly string[]>()

@@ -8,7 +8,10 @@ import { redactedError } from '../common/arguments.js'
 import type { TelepathineError } from '../common/errors.js'
 import { defaultSocketDir } from './names.js'
 
-/** Opening the sockets takes far less time than this, so an older lock must belong to a dead process. */
+/**
+ * The age at which the socket directory's lock is assumed to belong to a dead process. Opening the sockets takes far
+ * less time than this.
+ */
 const staleLockMs = 10_000
 const lockRetryMs = 20
 
@@ -84,8 +87,8 @@ export async function listenOnSocket(server: Server, path: string): Promise<void
   if (isFile) await removeStaleSocket(path)
   await new Promise<void>((done, failed) => {
     server.once('error', failed)
-    // `listen` creates the socket synchronously, with a mode determined by the umask. Worker threads can't change the
-    // umask.
+    // Tighten the umask, because `listen` creates the socket file synchronously with a mode based on it. Worker threads
+    // can't change the umask, so they rely on the `chmod` below.
     const mask = isFile && isMainThread ? process.umask(0o177) : undefined
     try {
       server.listen(path, () => {

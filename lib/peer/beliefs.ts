@@ -23,7 +23,9 @@ export interface BeliefsDeps {
   isRunning(): boolean
   /** Makes `joined()` wait until the returned function is called. */
   delayJoined(): () => void
-  /** Returns the timestamp at which a peer that believes the key deleted it, or 0 if no deletion is remembered. */
+  /**
+   * Returns the timestamp of the latest deletion of a key shared through `believe`, or 0 if no deletion is remembered.
+   */
   getDeletionTimestamp(key: string): number
   /** Called when a local key has changed. */
   onLocalWrite(): void
@@ -76,8 +78,8 @@ export class Beliefs {
   }
 
   /**
-   * Yields each believed key of the given peers once. Yields undefined for every other entry, so that the caller can
-   * limit its work per slice.
+   * Yields each key of the given peers that matches a `believe` pattern, without duplicates. Yields undefined for every
+   * other entry, so that the caller can pause a long scan.
    */
   *#believedKeys(peers: readonly string[]): Iterable<string | undefined> {
     const { gossip, clock } = this.#deps
@@ -110,8 +112,8 @@ export class Beliefs {
     this.#isSliceScheduled = true
     this.#deps.clock.soon(() => {
       this.#isSliceScheduled = false
-      // Replacing the `Slices` resets its step budget. Pending work can be dropped, because a stopped peer receives all
-      // keys again when it restarts.
+      // A new `Slices` has a full budget for the next time slice. If the peer has stopped, pending work can be dropped,
+      // because the peer receives all keys again when it restarts.
       if (this.#slices.isIdle || !this.#deps.isRunning()) this.#slices = new Slices()
       else {
         this.#scheduleSlice()
@@ -120,7 +122,10 @@ export class Beliefs {
     })
   }
 
-  /** Adopts a value that another peer has set, if the key is believed and the value is newer than the local one. */
+  /**
+   * Adopts a value that another peer has set, if the key matches a `believe` pattern and the value is newer than the
+   * local one.
+   */
   onRemoteSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
     if (this.#topics.isEmpty) return
     const handlers = this.#topics.find(key)
@@ -143,8 +148,8 @@ export class Beliefs {
   }
 
   /**
-   * Deletes the local value of a believed key that another peer has deleted, unless the value is newer than the
-   * deletion.
+   * Handles another peer's deletion of a key shared through `believe`. Deletes the local value too, unless it is newer
+   * than the deletion.
    */
   onRemoteDelete(key: string): void {
     const known = this.getLocalTimestamp(key)
@@ -154,8 +159,8 @@ export class Beliefs {
   }
 
   /**
-   * Handles a remote value that was omitted because it exceeds a local limit. An older local value is deleted, because
-   * it would otherwise appear to be current.
+   * Handles a remote value that wasn't stored because it exceeds a local size limit. If the local value is older, it is
+   * deleted, because it would otherwise appear to be current.
    */
   onValueOmitted(key: string, head: Uint8Array): void {
     const known = this.getLocalTimestamp(key)
@@ -165,8 +170,8 @@ export class Beliefs {
   }
 
   /**
-   * Handles a peer that is back after a long time without contact. It may still have values whose deletions are no
-   * longer remembered.
+   * Adopts the values of a peer that is back after a long disconnection. Warns if it was away for longer than deletions
+   * are remembered, because it may bring deleted keys back.
    */
   onPeerReturned(peer: string, apartMs: number): void {
     if (this.#topics.isEmpty) return
@@ -183,7 +188,7 @@ export class Beliefs {
     })
   }
 
-  /** Returns the timestamp of a believed key's local value, or 0 if the key isn't believed or has no value. */
+  /** Returns the timestamp of a key's local value, or 0 if it has no value or doesn't match any `believe` pattern. */
   getLocalTimestamp(key: string): number {
     if (this.#topics.isEmpty || this.#topics.find(key).length === 0) return 0
     const { gossip, clock } = this.#deps
@@ -191,7 +196,7 @@ export class Beliefs {
     return own === undefined ? 0 : readTimestamp(own)
   }
 
-  /** Retries the postponed keys, once the send backlog has drained. */
+  /** Retries the keys that couldn't be adopted because of `ERR_OVERLOAD`. Called when the send backlog has drained. */
   retryPostponed(): void {
     const keys = this.#postponedKeys
     if (keys.size === 0) return

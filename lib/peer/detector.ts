@@ -18,7 +18,8 @@ const detectorOptions = new OptionReader<PhiAccrualOptions>(
  */
 export class PhiAccrualDetector extends Detector {
   constructor(options: PhiAccrualOptions = {}) {
-    // The options are checked here because the protocol's detector class can't print warnings.
+    // The options are validated here because the base class, which is part of the gossip protocol, can't print
+    // warnings.
     super(detectorOptions.read(options))
   }
 }

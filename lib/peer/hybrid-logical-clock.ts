@@ -7,7 +7,7 @@ import { writeTimestamp, readTimestamp } from '../gossip/tables/record.js'
  * newer. All peers compare in the same way, so they converge on one value (see `believe`).
  */
 
-/** Size of a stamp: 53 bits, big-endian, in 7 bytes. */
+/** Size of a timestamp in bytes. It is a 53-bit big-endian integer. */
 export const stampBytes = 7
 
 /**
@@ -22,18 +22,21 @@ const ticksPerMs = 1_024
 const maxSkewTicks = 24 * 3_600_000 * ticksPerMs
 
 /**
- * The largest stamp taken from the wall clock, which is reached in 2109. It leaves room for as many logical ticks
- * again.
+ * The largest timestamp taken from the wall clock, which is reached in 2109. The other half of the 53-bit range is left
+ * for logical increments.
  */
 const maxWallStamp = 2 ** 52
-/** Stamps up to this value are reserved for default values in shared maps, one for each millisecond until 2109. */
+/** Timestamps up to this value are reserved for default values in shared maps, one for each millisecond until 2109. */
 const maxDefaultStamp = maxWallStamp / ticksPerMs
 
 /** One peer's hybrid logical clock. */
 export class HybridLogicalClock {
   readonly #wallClock: () => number
   #lastStamp = 0
-  /** Stamps below this value skip the skew check, because they are within a millisecond of one that has passed it. */
+  /**
+   * Remote timestamps below this value skip the clock skew check, because they are within a millisecond of one that has
+   * passed it.
+   */
   #skewCheckedUntil = 0
 
   /** @param wall returns the Unix time in milliseconds, which may jump */
@@ -42,23 +45,26 @@ export class HybridLogicalClock {
   }
 
   /**
-   * Writes a stamp at the start of `bytes`. It is later than all stamps written or seen so far, and later than `known`,
-   * the stamp of the value being replaced. `known` never advances the clock, however far ahead it is.
+   * Writes a timestamp at the start of `bytes`. It is later than all timestamps written or seen so far, and later than
+   * `known`, the timestamp of the value being replaced. `known` never advances the clock, however far ahead it is.
    */
   write(bytes: BorrowedBytes, known = 0): void {
     writeTimestamp(bytes, Math.max(this.#nextStamp(), known + 1))
   }
 
   /**
-   * Returns the next stamp for a shared table. It exceeds the stamps of all default values, even on a machine whose
-   * clock starts in 1970.
+   * Returns the next timestamp for a write to a shared table. It exceeds the timestamps of all default values, even on
+   * a machine whose clock starts in 1970.
    */
   nextShared(): number {
     const stamp = this.#nextStamp()
     return Math.max(stamp, maxDefaultStamp + Math.ceil(stamp / 2))
   }
 
-  /** Returns the stamp for a default value in a shared map. It decreases over time, so the earliest default wins. */
+  /**
+   * Returns the timestamp for a default value in a shared map. These timestamps decrease over time, so the earliest
+   * default wins.
+   */
   stampForDefault(): number {
     return Math.max(1, maxDefaultStamp - Math.max(0, Math.floor(this.#wallClock())))
   }
@@ -68,7 +74,7 @@ export class HybridLogicalClock {
     return (this.#lastStamp = Math.max(this.#lastStamp + 1, wall))
   }
 
-  /** Advances the clock to the stamp of a value from another peer. */
+  /** Advances the clock to the timestamp of a value from another peer. */
   observe(bytes: Uint8Array): void {
     const stamp = (writeTimeMs(bytes) ?? 0) * ticksPerMs
     if (stamp <= this.#lastStamp) return
@@ -81,7 +87,8 @@ export class HybridLogicalClock {
 }
 
 /**
- * Returns when a value was set, as Unix time in milliseconds on its writer's clock, or undefined if it has no stamp.
+ * Returns when a value was set, as Unix time in milliseconds on its writer's clock, or undefined if it has no
+ * timestamp.
  */
 export function writeTimeMs(value: Uint8Array): number | undefined {
   return value.length < stampBytes ? undefined : readTimestamp(value) / ticksPerMs
@@ -92,7 +99,7 @@ export function isLater(value: Uint8Array, other: Uint8Array): boolean {
   return Buffer.compare(value, other) > 0
 }
 
-/** Whether two values are equal except for their stamps. */
+/** Whether two encoded values are equal except for their timestamps. */
 export function isSameValue(value: Uint8Array, other: Uint8Array): boolean {
   return Buffer.compare(value.subarray(stampBytes), other.subarray(stampBytes)) === 0
 }

@@ -10,8 +10,8 @@ interface PeerTimer {
 }
 
 /**
- * A peer's timers, which run only while the peer is running. The delay of a timer that was added earlier is measured
- * from the peer's start. After a restart, repeating timers and one-shot timers that haven't fired start over.
+ * A peer's timers, which run only while the peer is running. If a timer is added before the peer starts, its delay is
+ * measured from the start. After a restart, repeating timers and one-shot timers that haven't fired start over.
  */
 export class PeerTimers {
   readonly #clock: Clock

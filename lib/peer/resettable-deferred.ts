@@ -65,7 +65,7 @@ export function warnIfUnstarted(peer: NamedPeer, method: string, isWaiting: () =
   unstartedPeers.set(peer, waits.set(method, isWaiting))
 }
 
-/** Cancels the warning once the peer is started or stopped, because either one ends the wait. */
+/** Cancels the warning that {@link warnIfUnstarted} scheduled. Called when the peer is started or stopped. */
 export function cancelUnstartedWarning(peer: NamedPeer): void {
   if (unstartedPeers.delete(peer) && unstartedPeers.size === 0) process.off('beforeExit', printUnstartedWarnings)
 }

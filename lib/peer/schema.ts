@@ -84,8 +84,8 @@ export type Matching<Names, Pattern> = Pattern extends `${string}*${string}`
     : never
 
 /**
- * A union that includes `true` if `Pattern` can match `Name`. In both, every segment must end with a colon. A name
- * segment that ends with `${string}` represents one or more segments.
+ * Evaluates to a union that includes `true` if `Pattern` can match `Name`. Every segment of both arguments must end
+ * with a colon. A name segment that ends with `${string}` represents one or more segments.
  */
 export type Overlaps<Name, Pattern> = Pattern extends `${infer Wanted}:${infer PatternRest}`
   ? | (Wanted extends '**' ? Overlaps<Name, PatternRest> : false)

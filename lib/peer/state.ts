@@ -11,7 +11,7 @@ import { decodeValue } from '../common/codec/values.js'
 export interface DecodedEntry {
   /** Undefined if the value exceeds the requested size limit or can't be decoded. */
   readonly value: unknown
-  /** The encoded length of the value. */
+  /** The encoded size of the value, in bytes. */
   readonly bytes: number
   readonly version: number
   /** The expiry as Unix time in milliseconds, or undefined if there is none. */
@@ -31,7 +31,7 @@ export interface ClusterStateDeps {
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
 
-/** Marks a value that could not be decoded. */
+/** A sentinel that is returned in place of a value that can't be decoded. */
 export const undecodable = Symbol('undecodable')
 
 /** A peer's view of its cluster: the peers, their keys and values, and the protocol's measurements. */
@@ -51,12 +51,14 @@ export class ClusterState {
     this.#deps = deps
   }
 
-  /** Like `view.peer`, but includes the measurements that depend on the current time. */
+  /** Returns a peer's status like `view.peer`, but includes the measurements that depend on the current time. */
   getPeerDetails(peer: string): PeerView | undefined {
     return this.view.peer(peer, this.#deps.clock.now())
   }
 
-  /** Returns the most recent suspicions and refutations, with `at` converted to Unix time in milliseconds. */
+  /**
+   * Returns the most recent failure suspicions and their refutations, with `at` converted to Unix time in milliseconds.
+   */
   membershipMessages(): MembershipMessage[] {
     const { view, clock } = this.#deps
     const now = clock.now()
@@ -98,7 +100,8 @@ export class ClusterState {
     if (!found) return undefined
     const { value, version, deadline } = found
     const bytes = value.length
-    // Versions are counted from the first key, so the capability announcement that precedes it is excluded.
+    // A log may start with an internal entry that announces the peer's capabilities. Don't count it, so that the first
+    // key has version 1.
     const counted = view.hasAnnounced(peer) ? version - 1 : version
     const decoded = bytes > maxBytes ? undefined : this.#decodeStamped(peer, value)
     return { value: decoded, bytes, version: counted, expiresAt: this.toUnixTime(deadline) }

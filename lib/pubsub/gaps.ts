@@ -3,9 +3,9 @@ import type { Notice } from '../gossip/effects.js'
 import type { PeerPort } from '../peer/port.js'
 
 /**
- * The notices that may indicate a lost event. `missed` isn't enough, because it relies on the sender's log, which is
- * lost in a restart or crash. A peer that is declared dead may also keep publishing behind a partition and never
- * return.
+ * The gossip notices that may indicate a lost event. The `missed` notice alone isn't enough, because it relies on the
+ * sender's log, which is lost in a restart or crash. Also, a peer that is declared dead may keep publishing behind a
+ * partition and never return.
  */
 const gapNoticeKinds = new Set<Notice['kind']>([
   'missed',
@@ -29,7 +29,8 @@ export function watchGaps(port: PeerPort, onGap: () => void): void {
       onGap()
     })
   }
-  // During a stall, a sender can join, leave and be forgotten without this peer noticing.
+  // Treat a stall as a gap too, because a sender can join, publish, leave and be forgotten while this process is
+  // paused.
   const stalls = new StallDetector(port.coalescer, signal)
   port.observe({
     started: () => stalls.start(),

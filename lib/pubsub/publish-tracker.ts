@@ -20,8 +20,8 @@ export class PublishTracker {
   readonly #port: PeerPort
   #currentBatch: { readonly sent: Promise<void>; readonly steps: (() => void)[] } | undefined
   /**
-   * The batches that the current check covers. `#queuedBatches` holds those published since it started. Both are oldest
-   * first.
+   * The batches whose delivery is currently being polled. `#queuedBatches` holds those published since polling started.
+   * Both are oldest first.
    */
   #polledBatches: PublishedBatch[] = []
   #queuedBatches: PublishedBatch[] = []
@@ -40,8 +40,8 @@ export class PublishTracker {
   }
 
   /**
-   * Resolves when all events published so far have been sent. `step` runs before that, at the end of this event loop
-   * iteration.
+   * Resolves when all events published so far have been sent. The optional `step` callback runs first, at the end of
+   * this event loop iteration.
    */
   add(step?: () => void): Promise<void> {
     const { clock, hasJoined } = this.#port
@@ -76,13 +76,13 @@ export class PublishTracker {
       if (this.#polledBatches.length === 0) this.#startPolling()
       else createRefTimers(clock).after(pollIntervalMs, poll)
     }
-    // Connections aren't flushed until the next event loop iteration.
+    // Defer the first poll, because connections aren't flushed until the next event loop iteration.
     clock.soon(poll)
   }
 
   /**
-   * Tracks messages published before the peer joined. They aren't broadcast, so only receipts show that the other peers
-   * have fetched them.
+   * Returns a function that tells whether messages published before the peer joined are still unsent. Such messages
+   * aren't broadcast, so only receipts show that the other peers have fetched them.
    */
   #trackByReceipts(dueAt: number): () => boolean {
     const port = this.#port

@@ -23,7 +23,7 @@ export const firstAttempt = 1
 /** The cap on exponential backoff. A configured backoff that is longer than this isn't shortened. */
 const maxBackoffMs = 300_000
 
-/** Returns the attempt number of a job's next delivery. */
+/** Returns the attempt number of a job's next delivery, which is one higher if the current delivery used an attempt. */
 export function nextAttempt(attempt: number, counting: Counting): number {
   return counting === 'counted' ? attempt + 1 : attempt
 }
@@ -33,21 +33,22 @@ export function attemptsMade(attempt: number, counting: Counting): number {
   return Math.max(0, nextAttempt(attempt, counting) - firstAttempt)
 }
 
-/** Whether a job that is allowed `attempts` attempts in total may have another one. */
+/** Whether a job can be tried again, given that it is allowed `attempts` attempts in total. */
 export function hasAttemptsLeft(attempt: number, counting: Counting, attempts: number): boolean {
   return attemptsMade(attempt, counting) < attempts
 }
 
 /**
- * Returns the attempt number to store for a parked job. It is one lower, so that the increment after a lost worker
- * restores the original number.
+ * Returns the attempt number to store for a parked job, which a worker holds but hasn't started. If that worker dies,
+ * the number is incremented, so storing it one lower keeps the job from losing an attempt.
  */
 export function parkedAttempt(attempt: number): number {
   return attempt - 1
 }
 
 /**
- * Computes the attempt number of a delivery, for a server that counts every delivery and may lose its count.
+ * Computes the attempt number of a delivery from a server's delivery count. That count includes deliveries that weren't
+ * attempts, and the server may lose it.
  *
  * @param uncountedRequeues the number of deliveries that didn't use an attempt
  * @param lastFailedAttempt the last attempt that is known to have failed, or 0 if none has

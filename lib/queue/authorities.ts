@@ -20,8 +20,8 @@ const untrustedCodes = new Set<unknown>([
 ])
 
 /**
- * Returns the cause of and fix for a TLS error on a connection that uses the default CAs. Returns undefined if the
- * application's CA list can't be the cause.
+ * Explains a TLS error on a connection that uses the default CAs, and suggests a fix. Returns undefined unless the
+ * error may be due to the application having replaced those CAs.
  */
 export function explainUntrustedCert(error: unknown): string | undefined {
   if (!untrustedCodes.has(errorCodeOf(error)) || !hasRemovedDefaultCas()) return undefined
@@ -38,7 +38,8 @@ function hasRemovedDefaultCas(): boolean {
   if (caStore.setDefaultCACertificates === undefined) return false
   const flags = [...process.execArgv, ...(process.env['NODE_OPTIONS'] ?? '').split(/[\s"]+/)]
   const [present, extra] = [getCaCertificates('default'), getCaCertificates('extra')]
-  // Node.js doesn't list OpenSSL's CAs, and setting any list replaces them.
+  // With --use-openssl-ca, Node.js doesn't list OpenSSL's CAs, and setting any CA list replaces them. So any difference
+  // from the extra CAs means that they were replaced.
   if (flags.includes('--use-openssl-ca')) return present.join() !== extra.join()
   const usesSystem = flags.includes('--use-system-ca') || process.env['NODE_USE_SYSTEM_CA'] === '1'
   return [...getCaCertificates('bundled'), ...extra, ...(usesSystem ? getCaCertificates('system') : [])].some(

@@ -4,7 +4,7 @@ import type { Capabilities, Capability } from './engine.js'
 const postgres = 'a queue on PostgreSQL (postgres:)'
 const allEnginesExceptRabbitMQ = `${postgres}, a queue in a directory (file:) or on NATS JetStream (nats:)`
 
-/** Describes the engines that support each capability, for use in the error message when it is missing. */
+/** Describes the engines that support each capability, for the error message that reports a missing capability. */
 const supportingEngines: Readonly<Record<Capability, string>> = {
   locks: allEnginesExceptRabbitMQ,
   records: allEnginesExceptRabbitMQ,

@@ -2,12 +2,15 @@
 import { describeValue } from '../common/arguments.js'
 import { reportToAll } from '../common/warnings.js'
 
-/** The status of a dependency. `open` means that it is waiting or running. `unknown` is treated as `done`. */
+/**
+ * The status of a job that another job depends on. `open` means that it is waiting or running, and `dead` that it is a
+ * dead letter. `unknown` is treated as `done`.
+ */
 export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
 /**
- * Reports a job that will run even though its dependency is unknown and may have failed. Each such job is counted as a
- * loss.
+ * Warns that a job will run even though one of its dependencies is unknown and may have failed. The warning is reported
+ * as a loss, so every such job is counted rather than only the first.
  */
 export function warnUnknownDependency(service: string, token: string, unknown: string): void {
   reportToAll({
@@ -35,8 +38,8 @@ export function recheckDelayMs(waitedMs: number): number {
 }
 
 /**
- * Whether an outcome is a success rather than a failure. Engines read nothing else from an outcome.
- * `lib/work/jobs/job.ts` encodes it as a short MessagePack array whose second element is this flag.
+ * Whether an encoded outcome is a success rather than a failure. `lib/work/jobs/job.ts` encodes an outcome as a short
+ * MessagePack array whose second element is the success flag. Engines read nothing else from an outcome.
  */
 export function isSuccess(outcome: Uint8Array): boolean {
   return outcome[2] === 0xc3

@@ -11,8 +11,8 @@ import type { Random } from '../common/pure/random.js'
 /** A job to be stored. */
 export interface NewJob {
   /**
-   * Identifies the job across the cluster, using letters, digits, `-` and `_`. Jobs with the same key have the same
-   * token.
+   * Identifies the job across the cluster, using letters, digits, `-` and `_`. Jobs with the same idempotency key have
+   * the same token.
    */
   readonly token: string
   readonly service: string
@@ -36,12 +36,16 @@ export interface DedupedJob extends NewJob {
   readonly id: string
   readonly replaces: boolean
   /**
-   * `attempts` is the job's maximum number of attempts, and `expiresAt` is when it expires, as Unix time in ms. Both
-   * determine whether a waiting job can still start.
+   * `attempts` is the job's maximum number of attempts, and `expiresAt` is when it expires, as Unix time in ms. The
+   * engine uses both to decide whether a waiting job can still start, or has to be replaced by the next job with the
+   * same ID.
    */
   readonly attempts: number
   readonly expiresAt: number
-  /** The blob that holds the job's input. The engine removes the blob if the input is not stored, or is replaced. */
+  /**
+   * The ID of the blob that holds the job's input, if any. The engine removes the blob if this job is dropped in favor
+   * of a waiting job, or is later replaced.
+   */
   readonly blob: string | undefined
 }
 
@@ -101,16 +105,17 @@ export interface Delivery {
   /** The attempt number that this delivery has if the job runs; see `attempts.ts`. */
   readonly attempt: number
   /**
-   * Whether this is a possible redelivery of a job that an earlier consumer is still running. That happens when the
-   * engine has lost contact with the consumer, and can't distinguish a dead process from a broken connection. Always
-   * false for engines that can.
+   * Whether an earlier consumer may still be running this job. That happens when the engine has lost contact with that
+   * consumer, and can't distinguish a dead process from a broken connection. Always false for engines that can
+   * distinguish them.
    */
   readonly isPossibleRedelivery: boolean
   /** Whether the delivery has used a permit from its job name's rate limit. */
   readonly hasPermit?: boolean
   /**
-   * Whether the job is quarantined because it has lost its worker twice; see `quarantine.ts`. Such a job is delivered
-   * parked. The engine delivers no other quarantined job until this one is settled or its time slot runs out.
+   * Whether the job is quarantined because its worker was lost twice while running it; see `quarantine.ts`. Such a job
+   * is delivered as not yet started (see {@link EngineControl.park}). The engine delivers no other quarantined job
+   * until this one is settled or its exclusive period times out.
    */
   readonly isQuarantined?: boolean
 }
@@ -180,7 +185,8 @@ export interface JobCounts extends Depth {
   /** The states whose counts are lower bounds, because counting stopped early. */
   readonly atLeast?: readonly CountedState[]
   /**
-   * For each priority, the time at which its first waiting job became due, or that job's bytes if it was never delayed.
+   * Used to compute queue latency. It has one element per priority, for the first waiting job: the time at which that
+   * job became due or, if it was never delayed, its encoded bytes.
    */
   readonly heads?: readonly (number | Uint8Array)[]
 }
@@ -199,11 +205,11 @@ export interface EngineConsumer {
 /** A request for a lock. */
 export interface LockRequest {
   readonly name: string
-  /** Aborting this signal cancels the wait, although the engine always makes one attempt first. */
+  /** Aborting this signal stops waiting for the lock, although the engine always tries to acquire it once. */
   readonly signal: AbortSignal
   /**
-   * Called when another process may soon acquire the lock even though this one hasn't released it. It MUST be called
-   * before that happens, unless this process is stalled.
+   * Called when this process is about to lose the lock without having released it. It MUST be called before another
+   * process acquires the lock, unless this process is stalled.
    */
   readonly lost: (why: string) => void
 }
@@ -252,16 +258,17 @@ export interface EngineRecords {
    */
   get(name: string): Promise<EngineRecord | undefined>
   /**
-   * Resolves to the changes since an earlier call. If a subsequent read misses a change, the next call MUST report it.
-   * Without this method, each peer reads all records every five seconds.
+   * Resolves to the names of the records that have changed since an earlier call. If the caller then reads a record and
+   * doesn't see a change yet, the next call MUST report that change. Without this method, each peer reads all records
+   * every five seconds.
    *
    * @param mark the cursor from the previous call. Pass undefined in the first call, whose `names` is then undefined
    *   too.
    */
   changes?(mark: string | undefined): Promise<RecordChanges>
   /**
-   * Atomically replaces a record and adds jobs, provided that the record still has this revision. All of the jobs have
-   * idempotency keys. Resolves to the new revision, or to undefined if the record has changed.
+   * Atomically replaces a record and adds jobs, provided that the stored record still has `record.revision`. All of the
+   * jobs have idempotency keys. Resolves to the new revision, or to undefined on a revision conflict.
    */
   replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined>
 }
@@ -285,9 +292,9 @@ export interface EngineValues {
   /** Reads a value. It MUST see every change that any process had confirmed before the call. */
   get(group: string, key: string): Promise<EngineValue | undefined>
   /**
-   * Replaces a value if it still has this revision. Resolves to the new revision, or to undefined if the value has
-   * changed. The engine MUST NOT report a conflict that was caused by its own earlier attempt, and rejects if it can't
-   * tell.
+   * Replaces a value if it still has the expected revision. Resolves to the new revision, or to undefined on a revision
+   * conflict. If the engine retries internally, it MUST NOT report a conflict caused by its own earlier attempt. If it
+   * can't rule that out, it rejects.
    *
    * @param revision the expected revision, or 0 if the value must not exist
    * @param bytes the new value, or undefined to remove it, in which case the new revision is 0
@@ -312,7 +319,10 @@ export interface EngineValues {
   place?(): Promise<string>
 }
 
-/** Whether a group of values holds leases. On PostgreSQL, leases bypass other work, so load cannot make them expire. */
+/**
+ * Whether a group of values holds leases. On PostgreSQL, lease operations don't queue behind other operations, so that
+ * heavy load can't make a lease expire.
+ */
 export function isLeaseGroup(group: string): boolean {
   return group.endsWith('/leases')
 }
@@ -335,8 +345,9 @@ export interface ItemChange {
   /** The revision that the key must have, with 0 for no value. Undefined accepts any revision. */
   readonly revision?: number
   /**
-   * Set for a write that keeps conflicting, to the Unix time of its first attempt. After another conflict, the engine
-   * MAY reserve the key for this write's next attempt, ahead of all writes that started later.
+   * Prevents starvation under contention. Once a write has had repeated revision conflicts, this is set to the Unix
+   * time of its first attempt. After another conflict, the engine MAY reserve the key for this write's next attempt,
+   * ahead of all writes that started later.
    */
   readonly claim?: number | undefined
 }
@@ -362,11 +373,14 @@ export interface ItemRange {
  */
 export interface EngineStores {
   get(store: string, key: string): Promise<Item | undefined>
-  /** Writes one key. The engine MUST NOT apply a write twice, or reject it because of its own earlier attempt. */
+  /**
+   * Writes one key. If the engine retries internally, it MUST NOT apply the write twice, or report a conflict caused by
+   * its own earlier attempt.
+   */
   change(store: string, key: string, change: ItemChange): Promise<ItemResult>
   /**
-   * Calls `decide` inside a transaction, so that the change it returns can't conflict. If `decide` runs more than once,
-   * its last result is used.
+   * Atomically updates a key. `decide` receives the current item inside a transaction and returns the change to apply,
+   * so no conflict is possible. If `decide` runs more than once, its last result is used.
    */
   changeInPlace?(store: string, key: string, decide: (found: Item | undefined) => ItemChange | undefined): Promise<void>
   /** Resolves to one page of keys, in UTF-8 byte order. A page can be empty even though more pages follow. */
@@ -397,23 +411,23 @@ export interface EngineControl {
    * Changes a job name's pause state or rate limit. Once it resolves, the change applies to all subsequent deliveries.
    */
   setRule(service: string, change: JobControlChange): Promise<void>
-  /** Records that a held job hasn't started yet, so that it doesn't lose an attempt if this process dies. */
+  /** Parks a held job: records that it hasn't started yet, so that it doesn't lose an attempt if this process dies. */
   park(delivery: Delivery): Promise<void>
   /**
-   * Records that a parked job is starting. If the job is no longer allowed to start, this ends the delivery and
-   * resolves to false.
+   * Records that a parked job (see {@link EngineControl.park}) is starting. If the job is no longer allowed to start,
+   * this ends the delivery and resolves to false.
    */
   begin(delivery: Delivery): Promise<boolean>
   /**
-   * Returns the rate limit permit of a job that won't start, so that another job can use it. Called before the delivery
-   * is settled.
+   * Gives back the rate limit permit of a job that won't start, so that another job can use it. Called before the
+   * delivery is settled.
    */
   refund(delivery: Delivery): Promise<void>
   /**
-   * Checks the dependencies of a held job, and stores their final outcomes with the job. A result of `waits` ends the
-   * delivery.
+   * Checks the dependencies of a held job, and stores their final outcomes with the job. If the result is `waits`, the
+   * delivery ends and the job goes back to waiting.
    *
-   * @param after the job's dependencies, which are needed if an earlier release stored the job
+   * @param after the job's dependencies, which the engine doesn't know if an earlier release stored the job
    */
   readiness(delivery: Delivery, after: JobDependencies): Promise<Readiness>
 }
@@ -474,11 +488,11 @@ export interface EngineBackup {
 
 /** A registry of the peers that use the queue, so that they can discover each other without DNS. */
 export interface EngineDirectory {
-  /** Lists this peer until the engine is closed or its process's lease expires. */
+  /** Adds this peer to the registry. It stays there until the engine is closed or its process's lease expires. */
   announce(peer: string): Promise<void>
   /**
-   * Resolves to the names of all live peers that were announced or have joined, including this one. A name appears once
-   * for each process that uses it.
+   * Resolves to the names of all live peers that have called `announce` or {@link Engine.join}, including this peer. A
+   * name appears once for each process that uses it.
    */
   peers(): Promise<string[]>
   /** The source address of the connection to the server; undefined for a Unix socket. */
@@ -498,7 +512,9 @@ export interface QueueNotice {
   readonly locks: readonly string[]
   /** Whether a held job was cancelled. */
   readonly hasCancelled: boolean
-  /** Whether a transaction of this process may have added jobs. This field is not sent to other peers. */
+  /**
+   * Whether a user's database transaction in this process may have added jobs. This field is not sent to other peers.
+   */
   readonly hasStaged?: boolean
   /**
    * Jobs from user transactions that this process has stored even though one of their dependencies is unknown. This
@@ -517,7 +533,7 @@ export interface EngineNotices {
   /** Calls the listener with the changes that this process makes. Returns a function that removes the listener. */
   listen(listener: (notice: QueueNotice) => void): () => void
   receive(notice: QueueNotice): void
-  /** Requeues the jobs of a process whose port refuses connections. Its locks MUST NOT be released. */
+  /** Requeues the jobs of a process whose port refuses connections. That process's locks MUST NOT be released. */
   refused(process: string): void
 }
 
@@ -530,10 +546,10 @@ export interface DatabaseClient {
 /** Adds jobs within the user's own database transactions. */
 export interface EngineTransactions {
   /**
-   * Stores a job and its blob if and only if the client's transaction commits. It sends its single statement before
-   * returning, and blocks only writes with the same `dedupe` ID. In the result, `unknown` lists the dependencies that
-   * this transaction may not see. For a {@link DedupedJob}, `token` is the same as the result of
-   * {@link EngineDeduping.add}.
+   * Stores a job and its blob if and only if the client's transaction commits. It uses a single SQL statement, which is
+   * sent before the method returns, and which blocks only writes with the same `dedupe` ID. In the result, `unknown`
+   * lists the dependencies that may not be visible to this transaction. For a {@link DedupedJob}, `token` is the same
+   * as the result of {@link EngineDeduping.add}.
    */
   add(
     client: DatabaseClient,
@@ -571,7 +587,8 @@ export interface Engine extends Capabilities {
   /** The highest supported priority, or 0 if the engine doesn't support priorities. */
   readonly maxPriority: number
   /**
-   * Information that the engine gathered while opening, for the code that opened it. It can be cloned between threads.
+   * Engine-specific information gathered while opening the queue, for the caller that opened it. It can be cloned
+   * between threads.
    */
   readonly setup?: unknown
   /** In a simulation, the random source for tokens, so that a seed reproduces the run. */
@@ -584,14 +601,14 @@ export interface Engine extends Capabilities {
   /** Stores a job. MUST NOT resolve before the job would survive a crash of this process and of the engine. */
   add(job: NewJob): Promise<AddResult>
   /**
-   * Delivers the jobs with a job name, by priority and then oldest first, with at most `concurrency` unsettled jobs at
+   * Delivers the jobs named `service`, by priority and then oldest first, with at most `concurrency` unsettled jobs at
    * a time. A held job MUST NOT be delivered to another consumer while this process is alive, even if its event loop is
    * blocked. If the call rejects, some jobs MAY have been delivered, but the consumer MUST stop automatically.
    */
   consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer>
   /**
-   * Checks whether a possible redelivery is still the valid copy of the job. If it is outdated or a duplicate, it is
-   * dropped. Called once no other peer holds the job.
+   * Checks whether a delivery with `isPossibleRedelivery` set is still the valid copy of its job. An outdated or
+   * duplicate copy is dropped. Called once no other peer holds the job.
    */
   isCurrent(delivery: Delivery): Promise<boolean>
   /**
@@ -622,11 +639,11 @@ export interface Engine extends Capabilities {
   dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]>
   /** Requeues a dead letter and resets its attempts. Resolves to false if there is no such dead letter. */
   revive(token: string): Promise<boolean>
-  /** Removes a dead letter and stores this outcome. */
+  /** Removes a dead letter, and stores `outcome` as the job's final outcome. */
   discard(token: string, outcome: Uint8Array): Promise<DiscardResult>
   /**
-   * Discards several dead letters in one pass, for an engine that has to read all of them to discard any. Resolves to
-   * the number discarded.
+   * Discards several dead letters in one pass, and resolves to the number discarded. Only needed by an engine that has
+   * to scan all dead letters to discard one.
    */
   discardMany?(tokens: readonly string[], outcome: Uint8Array): Promise<number>
   /** Resolves to the job counts for each job name that the engine knows. */

@@ -3,12 +3,13 @@ import { TelepathineError } from '../common/errors.js'
 
 export interface FailureInfo {
   /**
-   * Whether the operation sent no writes, or only writes that were rejected. Users see this as `maybeExecuted: false`.
+   * Whether the operation is known to have had no effect, because it sent no writes or the server rejected them all.
+   * Users see this as `maybeExecuted: false`.
    */
   readonly isUnsent: boolean
   /**
-   * Whether unsent operations should continue, because the engine is still waiting for the server to come back or only
-   * a write was rejected.
+   * Whether the operations queued behind the failed one should still run. That is the case if the engine is still
+   * waiting for the server to come back, or if the server only rejected a write.
    */
   readonly isTransient: boolean
 }
@@ -21,8 +22,8 @@ export function getFailureInfo(error: unknown): FailureInfo {
 }
 
 /**
- * Returns an `ERR_QUEUE` error with updated failure info. It makes a copy, because many operations can share one error.
- * Other errors are returned unchanged.
+ * Returns a copy of an `ERR_QUEUE` error with updated {@link FailureInfo}. The original isn't modified, because many
+ * operations can share one error. Other errors are returned unchanged.
  */
 export function withFailureInfo<Thrown>(error: Thrown, changes: Partial<FailureInfo>): Thrown | TelepathineError {
   const old = getFailureInfo(error)
@@ -33,14 +34,14 @@ export function withFailureInfo<Thrown>(error: Thrown, changes: Partial<FailureI
   return isUnsent ? Object.assign(copy, { maybeExecuted: false }) : copy
 }
 
-/** Returns the error marked as coming from an operation that sent no writes. */
+/** Returns the error with `maybeExecuted: false`, for an operation that sent no writes. */
 export function markUnsent<Thrown>(error: Thrown): Thrown | TelepathineError {
   return withFailureInfo(error, { isUnsent: true })
 }
 
 /**
- * Rethrows an error from a multi-step operation whose earlier steps have already written, so that it isn't reported as
- * unsent.
+ * Rethrows an error from a later step of a multi-step operation. Earlier steps have already written, so the error must
+ * not have `maybeExecuted: false`.
  */
 export function failAfterWrite(error: unknown): never {
   throw withFailureInfo(error, { isUnsent: false })

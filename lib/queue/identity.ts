@@ -6,8 +6,8 @@ import { unescape } from 'node:querystring'
 import type { EngineSettings } from './engine.js'
 
 /**
- * Returns an identity that differs between copies of a directory, such as those made from a container image, but is the
- * same for containers that share one directory.
+ * Returns a string that identifies a queue directory. Copies of a directory, such as those made from a container image,
+ * get different strings, whereas containers that share one directory get the same string.
  */
 export async function directoryIdentity(path: string): Promise<string> {
   const machine = await readFile('/proc/sys/kernel/random/boot_id', 'utf8').catch(hostname)
@@ -16,8 +16,8 @@ export async function directoryIdentity(path: string): Promise<string> {
 }
 
 /**
- * Derives an identity from the URL, because RabbitMQ can't store one. The host is omitted, because one broker can have
- * many addresses.
+ * Returns a string that identifies a RabbitMQ queue. It is derived from the URL, because RabbitMQ can't store an ID.
+ * The host is left out, because one broker can have many addresses.
  */
 export function brokerIdentity(url: string, { name }: EngineSettings): string {
   const virtualHost = unescape(new URL(url).pathname.slice(1)) || '/'

@@ -18,7 +18,8 @@ const maxRecordBytes = 512 << 10
 export const pausesRecordName = '\0pauses'
 export const limitsRecordName = '\0limits'
 /**
- * Maximum time until a worker notices a pause or rate limit changed by a peer on release 1.1.0, which sends no notice.
+ * How often a worker polls for changed pause states and rate limits. Polling is needed because peers on release 1.1.0
+ * change them without sending a notification.
  */
 export const controlsPollMs = 5_000
 
@@ -33,7 +34,11 @@ export class JobControlReader {
   #lastRecords: { readonly pauses: EngineRecord | undefined; readonly limits: EngineRecord | undefined } | undefined
   #controls: JobControls = { paused: new Set(), limits: new Map() }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored a record */
+  /**
+   * Decodes the records for pauses and rate limits.
+   *
+   * @throws TelepathineError `ERR_QUEUE` if a later release stored a record
+   */
   read(pauses: EngineRecord | undefined, limits: EngineRecord | undefined): JobControls {
     if (hasSameContent(pauses, this.#lastRecords?.pauses) && hasSameContent(limits, this.#lastRecords?.limits))
       return this.#controls
@@ -52,7 +57,7 @@ function hasSameContent(one: EngineRecord | undefined, other: EngineRecord | und
   return Buffer.compare(one.bytes, other.bytes) === 0
 }
 
-/** See {@link EngineControl.setRule}. */
+/** Stores a job name's pause state or rate limit; see {@link EngineControl.setRule}. */
 export async function storeJobControl(
   records: EngineRecords,
   service: string,
@@ -96,12 +101,14 @@ export function rateRecordName(service: string): string {
   return `\0rate ${service}`
 }
 
-/** Returns the last start time stored in a rate record, or 0 if there is no record. */
+/**
+ * Returns the Unix time of the last rate-limited job start from a job name's rate record, or 0 if there is no record.
+ */
 export function getLastStart(record: EngineRecord | undefined): number {
   return (decodeRecord(record)[0] ?? 0) as number
 }
 
-/** Creates the rate record that replaces `current`. */
+/** Creates the record that stores the time of a job name's last rate-limited start, as a replacement for `current`. */
 export function createRateRecord(service: string, current: EngineRecord | undefined, lastStart: number): EngineRecord {
   return encodeRecord(rateRecordName(service), current, [lastStart])
 }

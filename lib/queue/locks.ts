@@ -109,8 +109,9 @@ export class Locks {
   }
 
   /**
-   * Stops waiting for a lock when the signal aborts, and releases it if it is granted later. This is needed because an
-   * engine always completes its first attempt, which may be waiting for the server.
+   * Stops waiting for a lock when the signal aborts, and releases the lock if it is granted later. This is needed
+   * because an engine always completes its first attempt to acquire the lock, which can take long during a server
+   * outage.
    */
   async #unlessAborted(
     signal: AbortSignal,
@@ -157,7 +158,8 @@ function checkLockName(name: unknown): void {
   const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= maxNameBytes
   if (!isName) throw invalidArgument('lock name', name, `a string of 1 to ${maxNameBytes} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return
-  // Only warn, because encoding the name differently would let an earlier release hold the same lock at the same time.
+  // Encoding turns lone surrogates into U+FFFD, so different names can collide. Only warn, because changing the
+  // encoding would let an earlier release hold the same lock at the same time.
   const cause =
     `lock name should not contain a lone surrogate, got ${describeValue(name)}; ` +
     'different names can map to the same lock'

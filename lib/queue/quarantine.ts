@@ -7,26 +7,26 @@
  */
 import type { Timers } from '../common/async/timers.js'
 
-/** A job is quarantined once it has lost this many workers. */
+/** A job is quarantined once its worker has been lost this many times while running it. */
 export const quarantineThreshold = 2
 
 /**
- * After a quarantined job has run for this long, the next one starts alongside it, because the first may be waiting for
- * the second.
+ * Quarantined jobs normally run one at a time. After one has run for this long, the next starts alongside it, because
+ * the first may be waiting for the second.
  */
 export const quarantineSlotMs = 60_000
 
 /**
- * The first rank for quarantined jobs. Lower ranks correspond to priorities, and a job's original rank is its rank
- * modulo this number.
+ * The first rank for quarantined jobs. A rank is a job's sort order in the queue: ranks 0 to 10 correspond to
+ * priorities, and quarantining a job adds this number once or twice.
  *
- * The second tier of ranks contains the job that a lost worker started last, and the third tier contains all other
- * quarantined jobs. Without this order, a job that runs for longer than `quarantineSlotMs` would be hit by every crash
- * of the job after it.
+ * It is added once for the quarantined job that a lost worker started last, and twice for all others, so that the
+ * likely cause of the crash runs first. Without this order, a job that runs for longer than `quarantineSlotMs` would be
+ * hit by every crash of the job after it.
  */
 export const quarantineRank = 11
 
-/** The single slot that a quarantined job must hold in order to start. */
+/** A mutex that a quarantined job must hold in order to start, so that a process starts such jobs one at a time. */
 export class QuarantineSlot<Holder> {
   readonly #timers: Timers
   readonly #onFree: () => void

@@ -3,7 +3,8 @@
  */
 export const catchUpMs = 50
 /**
- * How far ahead a process may reserve a start time. A stored time beyond this must have come from an incorrect clock.
+ * How far ahead a process may reserve a rate-limited job's start time. A stored start time beyond this must have come
+ * from an incorrect clock.
  */
 export const maxReserveAheadMs = 1_000
 
@@ -12,7 +13,10 @@ export const maxReserveAheadMs = 1_000
  * share one number: the time of the last start. Times are Unix time in ms.
  */
 export class RateLimiter {
-  /** A stored start time that was too far in the future, and when this process first saw it. */
+  /**
+   * Set if the shared last start time is too far in the future to be correct. The time at which this process first saw
+   * it (`seenAt`) is then used instead.
+   */
   #skewedLastStart: { readonly lastStart: number; seenAt: number } | undefined
   /** The last start time that this process stored. */
   #ownLastStart: { lastStart: number; readonly intervalMs: number } | undefined
@@ -46,7 +50,7 @@ export class RateLimiter {
   }
 
   /**
-   * Returns an unused permit. The result is the last start time to store, or undefined if another process has used a
+   * Gives back an unused permit. Returns the last start time to store, or undefined if another process has used a
    * permit since.
    */
   refund(lastStart: number): number | undefined {

@@ -9,7 +9,7 @@ const maxQueueBytes = 80 << 20
 const maxBatchBytes = 1 << 20
 /** Estimated overhead of an event in a batch, in bytes. */
 const eventOverheadBytes = 32
-/** How long `close` waits for the peer. */
+/** How long `close` waits for the receiving peer to acknowledge the remaining events. */
 const closeTimeoutMs = 10_000
 
 /** The dependencies of an {@link EventQueue}. */
@@ -62,8 +62,8 @@ export class EventQueue {
   }
 
   /**
-   * Resolves once the queued events have been acknowledged or reported, or after `ms`. Returns undefined if the queue
-   * is empty.
+   * Resolves once the queued events have been acknowledged or reported as lost, or after `ms`. Returns undefined if the
+   * queue is empty.
    */
   flushed(ms = closeTimeoutMs): Promise<void> | undefined {
     return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#deps.clock, ms)

@@ -5,8 +5,8 @@ import { callSafely } from './safely.js'
 import { createUid } from './uid.js'
 
 /**
- * Sends an invocation using `request`. The result goes to `callback` if there is one, and to the returned promise
- * otherwise.
+ * Invokes a remote method by calling `request` with a new invocation ID. The result or error goes to `callback` if
+ * there is one, and to the returned promise otherwise.
  */
 export async function invoke(
   request: (id: string) => Promise<unknown>,

@@ -15,21 +15,21 @@ export class JoinGate {
   readonly #port: PeerPort
   readonly #isDiscovering: () => boolean
   /**
-   * Seed addresses that aren't known to have responded. A peer's name can differ from its address, so any new peer is
-   * treated as the response.
+   * Seed addresses that haven't responded yet. The set is cleared when any new peer appears, because a peer's name can
+   * differ from the address used to reach it.
    */
   readonly #unresponsiveSeeds = new Set<string>()
   readonly #waitingJobs = new Set<WaitingJob>()
   #deadline = -Infinity
   #cancelCheck: (() => void) | undefined
 
-  /** @param isDiscovering returns whether any live peer has published its ID, but its service isn't known yet */
+  /** @param isDiscovering returns whether any live peer has published a servent ID, but hasn't been discovered yet */
   constructor(port: PeerPort, isDiscovering: () => boolean) {
     this.#port = port
     this.#isDiscovering = isDiscovering
   }
 
-  /** Whether a job has to wait. */
+  /** Whether the servent is still joining the cluster, so that new jobs must wait. */
   get isActive(): boolean {
     if (this.#port.clock.now() >= this.#deadline) return false
     return this.#unresponsiveSeeds.size > 0 || !this.#port.hasJoined || this.#isDiscovering()
@@ -46,7 +46,7 @@ export class JoinGate {
     this.#deadline = this.#port.clock.now() + joinTimeoutMs
   }
 
-  /** Call this when a peer becomes alive. */
+  /** Records that the seeds have responded. Call this when any peer becomes alive. */
   markResponded(): void {
     this.#unresponsiveSeeds.clear()
   }

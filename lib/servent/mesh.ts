@@ -22,10 +22,10 @@ import { getDispatcherInternals } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
 
-/** Every servent serves `serviceName`, and publishes its ID under `idKey`. */
+/** Every servent offers a service named `serviceName`, and publishes its ID in the per-peer key `idKey`. */
 const serviceName = 'servent'
 const idKey = 'servent:id'
-/** Effectively unlimited, so that only the byte limits apply. */
+/** The concurrency limit for the servent's service. It is effectively unlimited, so that only the byte limits apply. */
 const concurrency = 65_536
 /** How long an event waits for its sender to be discovered, since it can arrive before any gossip about the sender. */
 const discoveryTimeoutMs = 5_000
@@ -66,7 +66,7 @@ export class ServentMesh {
   readonly #peers = new Map<string, Peer>()
   /** The outgoing event queue for each peer. A dropped peer's queue is kept until it is empty. */
   readonly #eventQueues = new Map<Peer, EventQueue>()
-  /** The IDs of removed peers, keyed by peer name. */
+  /** The servent IDs of peers that the user has removed with `removePeer()`, keyed by peer name. */
   readonly #removedPeerIds = new Map<string, string>()
   /**
    * Callbacks that are waiting for a peer to be discovered, keyed by its name. Bounded by the number of concurrent
@@ -208,8 +208,8 @@ export class ServentMesh {
   }
 
   /**
-   * Resolves one event loop iteration after this peer has recovered from a stall, by which time the jobs that were
-   * waiting have started. Returns undefined if there is no stall.
+   * Resolves one event loop iteration after this peer has recovered from a stall, so that the jobs that were waiting
+   * for the recovery have been sent. Returns undefined if this peer isn't recovering from a stall.
    */
   waitForStallRecovery(): Promise<void> | undefined {
     return this.stalls.recovery()?.then(() => new Promise((resolve) => this.#port.clock.soon(resolve)))
@@ -256,7 +256,10 @@ export class ServentMesh {
     return this.#dispatcher.workers(serviceName).some(({ peer }) => peer === name)
   }
 
-  /** Whether a seed matches neither this peer nor a live one. For a hostname, only the port can be compared. */
+  /**
+   * Whether a seed is yet to be reached, meaning that it matches neither this peer nor a live one. For a hostname, only
+   * the port can be compared.
+   */
   #isPendingSeed(seed: string): boolean {
     const { host, port } = parseAddress(seed)
     const isSame = (name: string): boolean => (isIP(host) === 0 ? parseAddress(name).port === port : name === seed)
@@ -271,15 +274,15 @@ export class ServentMesh {
   }
 
   #createQueue(peer: Peer): EventQueue {
-    // A batch can still be in flight when its peer is wrongly declared dead. The routing key prevents the next queue's
-    // first batch from overtaking it.
+    // If a peer is wrongly declared dead and then rediscovered, a batch from its old queue can still be in flight. The
+    // routing key prevents the new queue's first batch from overtaking it.
     const options = { target: peer.name, select: { key: 'events' }, timeout: 0, detached: true }
     return new EventQueue({
       name: peer.name,
       clock: this.#port.clock,
       stalls: this.stalls,
-      // Use a request, because a push would be acknowledged before the receiver knows the sender, and dropped events
-      // would go unreported.
+      // Use `request` rather than `push`. A push would be acknowledged before the receiver has discovered the sender,
+      // so events that it then dropped would go unreported.
       send: (batch) => this.#dispatcher.request(serviceName, ['events', this.#handlers.id, batch], options),
       onEventsLost: (error, events) => {
         this.#port.reporter.report({

@@ -59,7 +59,11 @@ export class MethodRegistry<Method extends (...params: never[]) => unknown> {
     return [...this.#methods.keys()]
   }
 
-  /** @param parents the enclosing tables, used to expose a table that contains itself only once */
+  /**
+   * Exposes the functions in a table and its nested tables.
+   *
+   * @param parents the enclosing tables, used to detect circular references
+   */
   #exposeTable(prefix: string, table: MethodTable, parents: readonly MethodTable[]): void {
     if (parents.includes(table)) return
     for (const [name, value] of Object.entries(table)) {

@@ -1,4 +1,7 @@
-/** Defines `Peer`, a remote servent, and `Reply`, the response to its method invocation. They reference each other. */
+/**
+ * Defines `Peer`, which represents a remote servent, and `Reply`, which builds the response to a method invocation.
+ * They share a file because they reference each other.
+ */
 import { EventEmitter } from 'node:events'
 import { methodErrorCodes, MethodRegistry, type MethodTable } from './methods.js'
 import { snapshot } from './snapshot.js'

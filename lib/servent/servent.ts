@@ -279,7 +279,7 @@ export class Servent extends EventEmitter {
   #createTelepathine(port: number | string, host: string | undefined): Telepathine {
     const options = host === undefined ? this.#options : { ...this.#options, address: host }
     const telepathine = new Telepathine(port, [...this.#seeds], options)
-    // Until the servent is listening, errors reject ready() instead.
+    // Until the servent is listening, errors are reported through the rejection of `ready()` instead.
     telepathine.on('error', (error) => this.#isListening && this.#reportError(error))
     return telepathine
   }
@@ -315,14 +315,18 @@ export class Servent extends EventEmitter {
   async #close(mesh: ServentMesh): Promise<void> {
     this.#mesh = undefined
     this.#isListening = false
-    // Let jobs that are waiting out a stall be sent first, or no other node would receive them.
+    // If jobs are waiting for this peer to recover from a stall, send them before stopping, or no other node would
+    // receive them.
     const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
     await Promise.all([this.#closePromise, stopped])
     if (this.#userPeer === undefined) await mesh.telepathine.stop()
     this.#emit('close')
   }
 
-  /** Whether jobs must wait. A user-supplied peer's join delays them only until the first servent is discovered. */
+  /**
+   * Whether jobs must wait for the servent to join the cluster. If it has no seeds of its own, as with a user-supplied
+   * peer, they wait only until the first other servent is discovered.
+   */
   get #isJoining(): boolean {
     const mesh = this.#mesh
     if (this.#startPromise !== undefined) return true
@@ -351,8 +355,8 @@ export class Servent extends EventEmitter {
     ttlMs: number,
     onOutcome: (outcome: NodeOutcome) => void,
   ): Promise<readonly Missing[]> {
-    // Keep a local copy too, because the job may end up running only in this process, where instances keep their
-    // classes.
+    // Copy the parameters twice. If the job ends up running only in this process, it uses `local`, in which class
+    // instances keep their prototypes.
     const [sent, local] = [snapshot(params), params.map(localSnapshot)]
     const expected = this.#mesh?.peers ?? []
     const clock =
@@ -389,12 +393,12 @@ export class Servent extends EventEmitter {
       peerDeps,
       onPeerDiscovered: (peer) => void this.#emit('peer', peer),
       onPeerGone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#reportError(error)),
-      // Run user code outside the call's context, or the call's deadline would also cancel everything that the code
-      // starts.
+      // Run user code outside the incoming call's async context, or that call's deadline would also cancel any calls
+      // that the code makes.
       onEvent: (peer, event, args) => void outsideRequest(() => this.#emit(event, peer, ...args)),
       runWorker: async (name, params) => {
-        // Nodes without the worker respond too. If only nodes known to have it were asked, a job would miss a worker
-        // that has only just been created.
+        // Every node is asked, and those without the worker respond with an empty array. If only the nodes known to
+        // have the worker were asked, a job would miss a worker that has just been created.
         const worker = this.#workers.get(name as string)
         if (worker === undefined || !Array.isArray(params)) return []
         return outsideRequest(() => worker.perform(params, snapshot))

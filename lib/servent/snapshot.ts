@@ -17,7 +17,10 @@ export function snapshot<T>(value: T): T {
   }
 }
 
-/** Like {@link snapshot}, but for a value that stays in this process. Returns the original if the copy would differ. */
+/**
+ * Like {@link snapshot}, but for a value that stays in this process. Returns the original if serialization would change
+ * it, as it does for a class instance.
+ */
 export function localSnapshot<T>(value: T): T {
   const copy = snapshot(value)
   return isDeepStrictEqual(copy, value) ? copy : value

@@ -63,7 +63,10 @@ export interface Namespace {
   readonly server: { readonly opts: RecoveryOptions & { readonly parser?: unknown } }
 }
 
-/** A Socket.IO adapter for one namespace on one server. Messages to other servers go through the peer's hub. */
+/**
+ * A Socket.IO adapter for one namespace on one server. Messages to other servers go through the peer's
+ * {@link AdapterHub}.
+ */
 export class TelepathineAdapter extends ClusterAdapter {
   readonly #hub: AdapterHub
   readonly #server: LocalServer
@@ -109,7 +112,10 @@ export class TelepathineAdapter extends ClusterAdapter {
       )
   }
 
-  /** Resolves once the other servers have received this server's packets and sessions. */
+  /**
+   * Closes the adapter. Resolves once other servers have acknowledged this server's packets and taken over its
+   * recoverable sessions, or when those waits time out.
+   */
   override async close(): Promise<void> {
     this.#removeShutdownHooks?.()
     const handoff = this.#recovery?.close()
@@ -123,8 +129,8 @@ export class TelepathineAdapter extends ClusterAdapter {
     return Promise.resolve(1 + this.#hub.otherLiveServers(this.#server).length)
   }
 
-  // Unlike in the base class, the following methods take effect immediately, so that order is preserved for local
-  // clients too.
+  // Unlike in the base class, the following methods apply to local sockets synchronously, so that they stay in order
+  // with the emits around them.
 
   override addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
     this.#publishSocketsChange(MessageType.SOCKETS_JOIN, opts, { rooms })
@@ -137,9 +143,11 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
-    // Cleanup code that runs after `io.close()` must not disconnect the whole cluster's clients.
+    // Ignore a request to disconnect all sockets after `io.close()`. It comes from cleanup code, which must not
+    // disconnect the whole cluster's clients.
     if (opts.rooms.size === 0 && this.#hub.isClosed(this.#server)) return Promise.resolve()
-    // The same applies after `peer.stop()`, because the message would be sent if the peer restarted.
+    // After `peer.stop()`, disconnecting all sockets only applies to this server. Otherwise, the message would be sent
+    // when the peer restarts, and would disconnect the whole cluster's clients.
     const isOwn = opts.rooms.size === 0 && this.#hub.isStopped
     this.#publishSocketsChange(MessageType.DISCONNECT_SOCKETS, isOwn ? localOnly(opts) : opts, { close })
     return super.disconnectSockets(localOnly(opts), close)
@@ -182,7 +190,11 @@ export class TelepathineAdapter extends ClusterAdapter {
     return Promise.resolve()
   }
 
-  /** @param number the packet's sequence number, if it has one */
+  /**
+   * Delivers a packet from the server `uid` to the local clients, and records it for connection state recovery.
+   *
+   * @param number the packet's sequence number, if it has one
+   */
   #sendToClients(uid: string, packet: Packet, opts: BroadcastOptions, number: number | undefined): void {
     if (this.#recovery === undefined || !isRecoverable(packet, opts.flags)) {
       return Adapter.prototype.broadcast.call(this, packet, opts)
@@ -206,11 +218,11 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
-    // Socket.IO treats any falsy value as an unknown session.
+    // The cast is safe, because Socket.IO treats any falsy result as an unknown session.
     return (await this.#recovery?.restore(pid, offset)) as Session
   }
 
-  // ---- Requests. The base class is used only to respond, because its own requests wait for servers that are gone.
+  // ---- Requests. These replace the base class's versions, which would keep waiting for servers that are gone.
 
   override broadcastWithAck(
     packet: Packet,
@@ -219,7 +231,8 @@ export class TelepathineAdapter extends ClusterAdapter {
     acknowledged: (packet: unknown) => void,
   ): void {
     const { flags = {} } = opts
-    // Socket.IO calls `serverCount` next, and expects that many counts regardless of which servers respond.
+    // Socket.IO calls `serverCount` next, and waits for that many calls of `counted`, regardless of which servers
+    // respond.
     const others = this.#hub.otherLiveServers(this.#server).length
     let clients = 0
     const settled = (error: Error | undefined, responses: readonly AdapterResponse[]): void => {
@@ -256,7 +269,7 @@ export class TelepathineAdapter extends ClusterAdapter {
   /** Returns the rooms on all servers, as the Redis adapter does. */
   async allRooms(): Promise<Set<string>> {
     const own = [...this.rooms.keys()]
-    // Release 1.1.0 ignores `onlyRooms`, and responds with its sockets.
+    // A server on release 1.1.0 ignores `onlyRooms` and responds with all its sockets, which also list their rooms.
     const others = await this.#fetchRemoteSockets({ rooms: new Set() }, { onlyRooms: true })
     return new Set([...own, ...others.flatMap(({ rooms }) => rooms)])
   }
@@ -274,7 +287,10 @@ export class TelepathineAdapter extends ClusterAdapter {
     )
   }
 
-  /** Never rejects, because Socket.IO doesn't await the result, and an unhandled rejection would crash the process. */
+  /**
+   * Emits an event to the other servers. Never rejects, because Socket.IO doesn't await the result, and an unhandled
+   * rejection would crash the process.
+   */
   override serverSideEmit(packet: unknown[]): Promise<void> {
     const last = packet.at(-1)
     if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warnAboutError)
@@ -305,8 +321,8 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   /**
-   * Errors are reported here because the base class ignores them, which would leave the requester to time out without a
-   * reason.
+   * Sends a response to the requesting server. If it can't be encoded, sends a failure response instead, because the
+   * base class ignores errors and the request would time out without a reason.
    */
   protected override async doPublishResponse(to: string, { type, data }: ClusterResponse): Promise<void> {
     const respond = (content: object): void => this.#hub.respond(this.#server, to, [type, content])
@@ -331,7 +347,8 @@ export class TelepathineAdapter extends ClusterAdapter {
       const opts = { rooms: new Set(rooms), except: new Set(except), flags }
       this.#sendToClients(uid, { type, data: fromPayload({ data, flags }) }, opts, number)
     } else if (typeof content[0] === 'number') {
-      // This skips the `'closed'` type, which release 1.1.0 uses to send a session to all servers.
+      // Ignore messages with a string type. Release 1.1.0 uses the type `'closed'` to broadcast a disconnected client's
+      // session.
       this.#receiveMessage(uid, ...(content as [MessageType, MessageData]))
     }
   }

@@ -2,7 +2,7 @@ import type { PeerPort } from '../peer/port.js'
 import { maxMessageBytes } from './message.js'
 import type { RemotePeer } from './remote-peer.js'
 
-/** How long a message is buffered for peers that haven't been discovered yet during the join. */
+/** While this peer is joining, how long a message is buffered for peers that it hasn't discovered yet. */
 const earlyMessageRetentionMs = 10_000
 
 /** A message that was published while the peer was joining. */
@@ -19,7 +19,10 @@ interface BufferedMessage extends EarlyMessage {
   readonly bytes: number
 }
 
-/** Is notified of servers that receive a request even though they were unknown when it was sent. */
+/**
+ * Receives the UIDs of servers that are discovered after a request was sent. They still get the request, so the caller
+ * should wait for their responses too.
+ */
 export interface ServerSearchListener {
   found(uid: string): void
   /** Called when no more servers will be found. */
@@ -29,16 +32,16 @@ export interface ServerSearchListener {
 interface ServerSearch {
   readonly listener: ServerSearchListener
   readonly group: string
-  /** Live peers that receive the request, but haven't sent their server lists yet. */
+  /** Live peers that will receive the request, but haven't yet sent the list of their Socket.IO servers. */
   readonly peers: Set<RemotePeer>
-  /** When the request was sent. Set only while the join may still discover more peers. */
+  /** When the request was sent. Only set while this peer is still joining, and may therefore discover more peers. */
   at: number | undefined
 }
 
 /**
- * Buffers messages and tracks requests while other peers' servers are still unknown, which is the case while this peer
- * is joining and until each of the others has sent its server list. A peer that started after a message was sent
- * doesn't receive it.
+ * Buffers messages and tracks requests while the Socket.IO servers on other peers are still unknown. That is the case
+ * while this peer is joining, and until each other peer has sent its server list. A buffered message is only delivered
+ * to peers that were already running when it was sent.
  */
 export class ServerDiscovery {
   readonly #port: PeerPort
@@ -52,8 +55,8 @@ export class ServerDiscovery {
   }
 
   /**
-   * Whether messages must be buffered because more peers may be discovered. Also true while stopped, since the peer may
-   * restart.
+   * Whether messages must be buffered because more peers may be discovered. Also true while this peer is stopped, since
+   * it may restart.
    */
   get isJoining(): boolean {
     return !this.#port.isRunning || !this.#port.hasJoined
@@ -80,8 +83,8 @@ export class ServerDiscovery {
   }
 
   /**
-   * Resolves when the join has finished, or returns undefined if no messages are buffered. Supports only one waiter at
-   * a time.
+   * Resolves when this peer has finished joining, or returns undefined if no messages are buffered. Supports only one
+   * waiter at a time.
    */
   waitForJoin(): Promise<void> | undefined {
     return this.#bufferedMessages.size === 0 ? undefined : new Promise((resolve) => (this.#resolveJoined = resolve))
@@ -95,7 +98,9 @@ export class ServerDiscovery {
     return [...this.#bufferedMessages].filter(({ at }) => at >= since)
   }
 
-  /** Call this when a peer has sent its server list, or is gone. */
+  /**
+   * Stops waiting for a peer's server list in all searches. Call this when the list has arrived or the peer is gone.
+   */
   handlePeerSettled(peer: RemotePeer): void {
     for (const search of this.#searches) {
       if (!search.peers.delete(peer)) continue
@@ -104,7 +109,10 @@ export class ServerDiscovery {
     }
   }
 
-  /** Call this when the local peer has joined or is stopping. */
+  /**
+   * Drops the buffered messages and stops waiting for new peers. Call this when the local peer has joined or is
+   * stopping.
+   */
   finishJoin(): void {
     this.#bufferedMessages.clear()
     this.#bufferedBytes = 0
@@ -116,7 +124,10 @@ export class ServerDiscovery {
     }
   }
 
-  /** Starts a search, and returns a function that cancels it. Returns undefined if all servers are already known. */
+  /**
+   * Starts looking for as yet unknown servers in `group` that will receive a request sent now. Returns a function that
+   * cancels the search, or undefined if all servers are already known.
+   */
   search(group: string, remotes: Iterable<RemotePeer>, listener: ServerSearchListener): (() => void) | undefined {
     const peers = new Set([...remotes].filter(({ isAlive, hasServerList }) => isAlive && !hasServerList))
     const { isStarting, isRunning, clock } = this.#port

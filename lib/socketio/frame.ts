@@ -19,7 +19,10 @@ export const version = 1
 export const frameHeaderBytes = 26
 export const partHeaderBytes = 4
 
-/** Maximum size of a frame, in bytes. A connection sends a frame of this size as one unit, so frames stay in order. */
+/**
+ * Maximum size of a frame, in bytes. Connections send a frame of up to this size without splitting it, which keeps
+ * frames in order.
+ */
 export const maxFrameBytes = 64 * 1024
 const maxPartBytes = 48 * 1024
 

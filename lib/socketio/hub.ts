@@ -9,23 +9,29 @@ import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
 import { type MessageImportance, RemotePeer } from './remote-peer.js'
 import type { ShutdownRegistry } from '../peer/shutdown/hooks.js'
 
-/** The name of the advert that a peer with Socket.IO servers publishes. Its value is the frame format's version. */
+/**
+ * The name of the system key with which a peer advertises that it has Socket.IO servers. Its value is the frame
+ * format's version.
+ */
 const advertisementName = 'io'
 /** How long messages are kept for a failed peer, in case it was only stalled. */
 const failedPeerRetentionMs = 30_000
 /** How long a closing server waits for the others to acknowledge its packets. */
 const closeTimeoutMs = 10_000
-/** For this long after a peer joins, it may have servers that aren't known here yet. */
+/** For this long after another peer joins, it may have Socket.IO servers that this peer doesn't know about yet. */
 const recentJoinMs = 1_000
 const ackDelayMs = 50
 const maintenanceIntervalMs = 1_000
 
-/** The hub's view of one namespace on a local Socket.IO server. */
+/** One namespace on a local Socket.IO server, with the callbacks through which {@link AdapterHub} notifies it. */
 export interface LocalServer {
   readonly uid: string
   /** Servers in the same group exchange messages. The value is the Socket.IO cluster name, a NUL, and the namespace. */
   readonly group: string
-  /** Called with a message that another server sent to the whole group. The callee may modify `content`. */
+  /**
+   * Called with a message that another server sent to the whole group. `content` is a private copy, so it can be
+   * modified.
+   */
   receive(from: string, content: unknown): void
   /** Called with a response that another server sent to this one. */
   receiveResponse(from: string, content: unknown): void
@@ -34,11 +40,14 @@ export interface LocalServer {
   /** Called when another server in the group is discovered, or is rediscovered after a failure or dropped messages. */
   onServerFound?(uid: string): void
   /**
-   * Called when the peer restarts, if other servers in the group kept running while it was stopped. The packets that
-   * they sent in the meantime are lost.
+   * Called when the local peer restarts, if other servers in the group kept running while it was stopped. The packets
+   * that they sent in the meantime are lost.
    */
   onRejoin?(): void
-  /** Called just before the peer stops. Shutdown waits for the returned promise. */
+  /**
+   * Called just before the local peer stops, so that the server can hand off its sessions. Shutdown waits for the
+   * returned promise.
+   */
   handOff?(): Promise<void> | undefined
 }
 
@@ -59,15 +68,15 @@ export class AdapterHub implements PeerObserver {
   readonly #discovery: ServerDiscovery
   readonly #localServers = new Map<string, LocalServer>()
   readonly #groups = new Map<string, ServerGroup>()
-  /** Bounded by the number of known peers. */
+  /** The remote peers that have Socket.IO servers, by name. Bounded by the number of known peers. */
   readonly #remotePeers = new Map<string, RemotePeer>()
   /** Peers with messages that have been queued since the last flush. */
   readonly #unflushedPeers = new Set<RemotePeer>()
-  /** While this peer is stopped, the groups that had servers on other live peers. */
+  /** The server groups that still had servers on other live peers when this peer stopped. Cleared on restart. */
   readonly #groupsLeftOnStop = new Set<string>()
   /**
-   * The first sequence number to use for a new remote peer. It never goes back, because a peer that was forgotten here
-   * may still remember the old numbers.
+   * The first sequence number to use for a newly added remote peer. It never decreases, because a peer that was removed
+   * and added again may still remember the old numbers.
    */
   #initialSequence = 1
   #startedAt = -Infinity
@@ -77,12 +86,18 @@ export class AdapterHub implements PeerObserver {
   #isStopped = false
   /** Whether shutdown is waiting for acknowledgments. */
   #isShutdownAwaitingAcks = false
-  /** The number of packets that were emitted after the final flush, while other servers were still running. */
+  /**
+   * The number of packets emitted after this peer's final flush on shutdown, which the servers still running on other
+   * peers haven't received.
+   */
   #latePacketCount = 0
   #cancelDelayedAck: (() => void) | undefined
   #cancelMaintenance: (() => void) | undefined
 
-  /** Returns a peer's hub. The hub outlives its last server, so that no message is delivered twice. */
+  /**
+   * Returns a peer's hub, creating it on first use. The hub outlives its last server, because it has to keep its
+   * sequence numbers so that no message is delivered twice.
+   */
   static of(port: PeerPort): AdapterHub {
     return port.getOrCreate(AdapterHub, () => new AdapterHub(port))
   }
@@ -148,7 +163,7 @@ export class AdapterHub implements PeerObserver {
     return uids
   }
 
-  /** Like {@link AdapterHub.others}, but includes servers on failed peers. */
+  /** Like {@link AdapterHub.otherLiveServers}, but includes servers on failed peers. */
   knownServers({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? emptyGroup
     const uids = [...local].flatMap(({ uid }) => (uid === own ? [] : [uid]))
@@ -162,7 +177,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   /**
-   * Notifies the listener of servers that will receive a message sent now, but aren't in {@link AdapterHub.others} yet.
+   * Notifies the listener of servers that will receive a message sent now, but haven't been discovered yet. Returns a
+   * function that cancels the search, or undefined if all servers are already known.
    */
   searchForServers({ group }: LocalServer, searcher: ServerSearchListener): (() => void) | undefined {
     return this.#discovery.search(group, this.#remotePeers.values(), searcher)
@@ -183,7 +199,9 @@ export class AdapterHub implements PeerObserver {
     return !this.#localServers.has(uid)
   }
 
-  /** Whether no other server can respond to this one. */
+  /**
+   * Whether `server` can't expect a response from any other server, because it is closed or there are none to reach.
+   */
   isAlone(server: LocalServer): boolean {
     if (this.isClosed(server)) return true
     return this.#isStopped && !this.#port.isStarting
@@ -191,7 +209,7 @@ export class AdapterHub implements PeerObserver {
       : !this.hasReceivers(server)
   }
 
-  /** Whether any other server can receive a message from this one. */
+  /** Whether any other server may receive a message from `server`, including servers that are yet to be discovered. */
   hasReceivers(server: LocalServer): boolean {
     const { cluster, local } = this.#groups.get(server.group) ?? createServerGroup(server.group)
     for (const peer of this.#remotePeers.values()) if (peer.isInCluster(cluster)) return true
@@ -248,7 +266,7 @@ export class AdapterHub implements PeerObserver {
   }
 
   #handOffAndDeliver(): Promise<void> | undefined {
-    // Packets that are buffered for a restart must not delay a repeated `stop()`.
+    // If the peer is already stopped, don't wait. Packets buffered for a restart must not delay a second `stop()`.
     if (this.#isStopped && !this.#port.isStarting) return undefined
     const steps = [...this.#localServers.values()].map((server) => server.handOff?.())
     const first = [...steps, this.#discovery.waitForJoin()].filter((step) => step !== undefined)
@@ -321,7 +339,7 @@ export class AdapterHub implements PeerObserver {
       const peer = 'peer' in notice ? this.#remotePeers.get(notice.peer) : undefined
       if (peer === undefined) continue
       if (notice.kind === 'peer:new') {
-        // Remove the old incarnation. If the new one has servers, its advert will add the peer again.
+        // The peer has restarted, so remove its old incarnation. It is added again if it advertises Socket.IO servers.
         if (notice.incarnation > peer.incarnation) this.#removeRemote(peer)
       } else if (notice.kind === 'peer:start') this.#handlePeerAlive(peer)
       else if (notice.kind === 'peer:stop') this.#handlePeerStopped(peer, notice.reason === 'left')
@@ -333,7 +351,10 @@ export class AdapterHub implements PeerObserver {
     this.#remotePeers.get(name)?.resend()
   }
 
-  /** Resending opens a new connection, which either recovers the lost messages or reveals that the process is gone. */
+  /**
+   * Resends unacknowledged messages when a connection closes. This opens a new connection, which either delivers them
+   * or reveals that the remote process is gone.
+   */
   linkDown(name: string, how: LinkDown): void {
     if (how === 'closed') this.#remotePeers.get(name)?.resend()
   }
@@ -368,7 +389,8 @@ export class AdapterHub implements PeerObserver {
    * Returns the entry for a remote peer with Socket.IO servers. If the peer is new, it is also sent the local server
    * list.
    *
-   * @param sender the peer's incarnation according to a frame, which can arrive before any gossip about it
+   * @param sender the peer's incarnation as given in a frame header, because a frame can arrive before any gossip about
+   *   the peer
    */
   #getOrCreateRemote(name: string, sender = 0): RemotePeer {
     let peer = this.#remotePeers.get(name)
@@ -390,7 +412,7 @@ export class AdapterHub implements PeerObserver {
 
   #ensureStreamStarted(peer: RemotePeer): void {
     if (peer.isOpen) return
-    // A peer's last frames can arrive after its leave message.
+    // Don't open a stream to a peer that has left. Its last frames can arrive after its leave message.
     const member = this.#port.state.view.peer(peer.name)
     if (member?.state === 'left' && member.incarnation >= peer.incarnation) return
     peer.start(
@@ -514,8 +536,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   /**
-   * Queues a message from a local server. Peers accept messages only from servers that they know, so a closed server is
-   * announced again until the next flush.
+   * Queues a message from a local server for a remote peer. Peers only accept messages from servers that they know, so
+   * if the server has already closed, it is announced as open again until the next flush.
    */
   #enqueueFromServer(
     { uid, group }: Pick<LocalServer, 'uid' | 'group'>,

@@ -48,7 +48,7 @@ const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name', ...name
 export function createAdapter(peer: Telepathine, options: SocketIOAdapterOptions = {}): (namespace: object) => Adapter {
   const name = resolveClusterName(adapterOptions.read(options))
   const hub = AdapterHub.of(getPeerPort(peer))
-  // Socket.IO calls this with `new`, so it must not be an arrow function.
+  // Socket.IO calls the returned function with `new`, so it must not be an arrow function.
   return function adapter(namespace: object): Adapter {
     return new TelepathineAdapter(namespace as Namespace, hub, name)
   }

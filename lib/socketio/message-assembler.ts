@@ -1,8 +1,8 @@
 import { readParts } from './frame.js'
 
 /**
- * Each non-final part is counted as at least this many bytes, so that many tiny parts can't exhaust memory.
- * Well-behaved peers send larger ones.
+ * For the message size limit, each non-final part is charged at least this many bytes, so that many tiny parts can't
+ * exhaust memory. Well-behaved peers send larger parts.
  */
 const minCountedPartBytes = 32 * 1024
 

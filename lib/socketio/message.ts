@@ -6,7 +6,10 @@ import { roundTripJSON } from './payload.js'
 /** Maximum size of an encoded message, in bytes. */
 export const maxMessageBytes = 64 << 20
 
-/** The values of a message's first field. These numbers are part of the wire format. */
+/**
+ * The message types that {@link AdapterHub} sends, stored in a message's first field. These numbers are part of the
+ * wire format.
+ */
 export const HubMessageKind = {
   /** Lists all of a peer's servers, as `[uid, group]` pairs. This is the first message in a stream. */
   servers: 0,
@@ -21,8 +24,9 @@ export const HubMessageKind = {
 } as const
 
 /**
- * Encodes a message, reserving space at the start for a part header. Values that MessagePack can't represent are
- * converted to what clients would receive, so functions are omitted, for example.
+ * Encodes a message as MessagePack, reserving space at the start for a part header. If MessagePack can't represent a
+ * value, the message is first converted to JSON and back, as it would be for a client. This omits functions, for
+ * example.
  *
  * @throws TelepathineError `ERR_VALUE` or `ERR_TOO_LARGE`, or a TypeError for circular values
  */

@@ -12,7 +12,10 @@ type JSONWithBinaries = readonly [text: string, marker: string, binaries: readon
 /** An event's arguments and flags, in the form sent to another server. */
 export interface Payload {
   readonly data: readonly unknown[]
-  /** Includes `json` if MessagePack can't represent the arguments. Release 1.1.0 ignores that flag, and uses `data`. */
+  /**
+   * The broadcast flags. If MessagePack can't represent the arguments, `json` holds them as JSON. Release 1.1.0 ignores
+   * `json`, and uses the approximation in `data`.
+   */
   readonly flags: BroadcastFlags & { readonly json?: JSONWithBinaries }
 }
 
@@ -70,7 +73,10 @@ class ArgumentNormalizer {
   }
 
   /**
-   * @param key the value's key in its parent, or undefined for the result of `toJSON`, whose own `toJSON` isn't called
+   * Returns a value as Socket.IO's parser would serialize it.
+   *
+   * @param key the value's key in its parent. Undefined if the value was returned by `toJSON`, because `toJSON` is not
+   *   applied twice.
    */
   #normalize(value: unknown, key: string | number | undefined, depth: number): unknown {
     switch (typeof value) {

@@ -13,13 +13,13 @@ import { MessageAssembler } from './message-assembler.js'
 import { maxMessageBytes } from './message.js'
 
 /**
- * Maximum number of unacknowledged bytes per peer. If it is exceeded, they are all dropped. A message sent to several
- * peers is stored only once.
+ * Maximum number of unacknowledged bytes buffered per remote peer. If it is exceeded, all messages buffered for that
+ * peer are dropped. A message sent to several peers is stored only once.
  */
 const maxUnackedBytes = 2 * maxMessageBytes
 /**
- * During shutdown, a peer writes to a connection until its backlog reaches this size. The rest of the connection's
- * limit is reserved for the final gossip messages.
+ * During the final flush on shutdown, messages are written to a connection until its backlog reaches this size. The
+ * rest of the connection's limit is reserved for the last gossip messages.
  */
 const finalFlushBacklogBytes = defaultLimits.maxLinkBytes - (2 << 20)
 
@@ -47,7 +47,10 @@ export class RemotePeer {
   readonly servers = new Map<string, string>()
   /** The number of servers that the peer has in each Socket.IO cluster. */
   readonly clusters = new Map<string, number>()
-  /** The UIDs of closed local servers that have been announced to the peer again until the next flush. */
+  /**
+   * The UIDs of closed local servers that have been temporarily announced as open again, so that the peer accepts their
+   * late messages. They are announced as closed on the next flush.
+   */
   readonly reannouncedUids = new Set<string>()
   /** Whether the peer's server list has arrived. */
   hasServerList = false
@@ -63,18 +66,21 @@ export class RemotePeer {
   #needsAck = false
   /** Whether the connection's backlog is too large to write more. */
   #isCongested = false
-  /** The oldest unacknowledged part at the last check. It is overdue if it is still the oldest at the next check. */
+  /**
+   * The sequence number of the oldest unacknowledged part at the last `resendIfOverdue` call. The part is overdue if it
+   * is still the oldest at the next call.
+   */
   #oldestAtLastCheck = 0
   /**
-   * `#lastPacketSequence` is the last part that carries a packet. `#lastAwaitedSequence` is the last part that shutdown
-   * waits for.
+   * The sequence numbers of the last buffered message part that carries a client packet (`#lastPacketSequence`), and of
+   * the last one that shutdown must wait for (`#lastAwaitedSequence`).
    */
   #lastPacketSequence = 0
   #lastAwaitedSequence = 0
 
   /**
-   * @param firstSequence the sequence number of the first part. It must be higher than any that the peer may have
-   *   received.
+   * @param firstSequence the sequence number of the first outgoing message part. It must be higher than any that the
+   *   remote peer may have received before.
    */
   constructor(name: string, port: PeerPort, firstSequence: number, deliver: (message: Buffer) => void) {
     this.name = name
@@ -107,13 +113,13 @@ export class RemotePeer {
     return this.#lastPacketSequence >= this.#outbox.first
   }
 
-  /** Whether a shutdown has to wait for an acknowledgment. */
+  /** Whether shutdown has to wait for this peer to acknowledge messages. */
   get blocksShutdown(): boolean {
     return this.isAlive && this.#lastAwaitedSequence >= this.#outbox.first
   }
 
   /**
-   * Whether the peer receives a Socket.IO cluster's messages. It receives them for all namespaces, because the
+   * Whether a Socket.IO cluster's messages should be sent to this peer. It gets them for all namespaces, because its
    * announcement of a new namespace may still be in flight.
    */
   isInCluster(cluster: string): boolean {
@@ -158,7 +164,8 @@ export class RemotePeer {
     this.#isCongested = false
     this.#writeBufferedParts(finalFlushBacklogBytes)
     this.sendAck()
-    // A stopped peer gives its connections one second to flush, and never learns whether that was enough.
+    // After stopping, connections only get one second to flush, with no confirmation. Assume that the packets will be
+    // delivered only if the backlog is small.
     return !this.hasUnackedPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
   }
 
@@ -204,9 +211,11 @@ export class RemotePeer {
   }
 
   /**
-   * Handles the acknowledgment in a frame's header. Call this before processing its parts. If the remote peer starts a
-   * new stream without acknowledging anything, it has forgotten this peer, so the outgoing stream is closed. A late
-   * frame from a replaced connection can also acknowledge nothing, but doesn't start a new stream.
+   * Handles the acknowledgment in a frame's header. Call this before processing the frame's parts.
+   *
+   * If the remote peer starts a new stream without acknowledging anything, it has lost its state for this peer, so the
+   * outgoing stream is closed. An empty acknowledgment alone isn't enough, because a late frame from a replaced
+   * connection can have one too.
    */
   acknowledged({ acknowledged, first }: FrameHeader, frame: Buffer): void {
     const isNewStream = startsStream(frame) && first > this.#assembler.received

@@ -47,10 +47,10 @@ interface PendingRequest {
   readonly missing: Set<string>
   readonly responses: AdapterResponse[]
   readonly cancelTimeout: () => void
-  /** Set while more servers may still be discovered. */
+  /** Stops waiting for undiscovered servers. Only set while more servers may still be discovered. */
   cancelSearch: (() => void) | undefined
   isSettled: boolean
-  /** The number of clients that other servers have counted, but that haven't acknowledged yet. */
+  /** The number of clients on other servers that were sent the broadcast, but haven't acknowledged it yet. */
   unackedClients: number
 }
 

@@ -7,7 +7,10 @@ export interface SocketDetails {
   readonly data: unknown
 }
 
-/** Omits the fields that can't be sent, with a warning, so that one client doesn't make the whole request fail. */
+/**
+ * Returns a socket's details without any `handshake` or `data` fields that can't be encoded, and warns about them. This
+ * keeps one client from making the whole `fetchSockets` request fail.
+ */
 export function toSendableDetails(socket: SocketDetails): SocketDetails {
   if (getEncodingError(socket) === undefined) return socket
   const { handshake, data } = socket
@@ -26,7 +29,10 @@ function pickSendableFields(name: string, value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).filter(([key, part]) => isSendable(`${name}.${key}`, part)))
 }
 
-/** Returns why `details` can't be encoded at the depth that it has in a response, or undefined if it can. */
+/**
+ * Returns why `details` can't be encoded, or undefined if it can. It is nested as in a real response, because the
+ * encoder limits depth.
+ */
 function getEncodingError(details: object): string | undefined {
   try {
     encodeMessage([[{ sockets: [details] }]])

@@ -11,16 +11,16 @@ export interface CorkableResponse {
 const pendingSaves = new WeakMap<CorkableResponse, number>()
 
 /**
- * Corks a response's output while a session is being saved. express-session sends the headers in the meantime, so a
- * client could otherwise follow a redirect before its session is stored.
+ * Corks a response's output until its session has been saved. express-session sends the headers before the save
+ * completes, so a client could otherwise follow a redirect before its session is stored.
  */
 export async function corkDuring(response: CorkableResponse | undefined, save: Promise<void>): Promise<void> {
   if (response?.writableEnded !== false) return save
   const earlier = pendingSaves.get(response) ?? 0
   // Don't cork again, or a streaming response with overlapping saves would never be uncorked.
   if (earlier > 0 && response.headersSent === true) return save
-  // Cork the underlying stream, because on Node.js 24, a response that is corked directly sends its end before its
-  // chunks.
+  // Cork the underlying stream or socket. On Node.js 24, a response that is corked directly writes the end of its body
+  // before the buffered chunks.
   const output = response.stream?.cork === undefined ? response.socket : response.stream
   pendingSaves.set(response, earlier + 1)
   output?.cork?.()
@@ -28,7 +28,8 @@ export async function corkDuring(response: CorkableResponse | undefined, save: P
     await save
   } finally {
     pendingSaves.set(response, (pendingSaves.get(response) ?? 1) - 1)
-    // Ending a response already uncorks its socket, which may be serving the next request by now.
+    // Don't uncork a response that has ended. Ending it has already uncorked its socket, which may be serving the next
+    // request by now.
     if (!response.writableEnded) output?.uncork?.()
   }
 }

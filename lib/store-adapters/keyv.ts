@@ -46,9 +46,12 @@ export function keyvStore(store: Store): KeyvStore {
 /** The number of values that the iterator reads concurrently. */
 const readBatchSize = 100
 
-/** Keyv 6 lets an adapter handle namespaces only if it has all of these methods, and each one is `async`. */
+/**
+ * The storage adapter for Keyv 5 and 6. Keyv 6 lets an adapter handle namespaces only if it has all of the methods
+ * below, and each one is `async`.
+ */
 class KeyvAdapter implements KeyvStore {
-  /** Keyv 5 provides an iterator only for dialects that it knows, so this adapter claims to be one of them. */
+  /** Keyv 5 provides an iterator only for database dialects that it knows, so this adapter claims to be PostgreSQL. */
   readonly opts = { dialect: 'postgres', url: '' }
   namespace: string | undefined = undefined
   readonly #store: Store
@@ -59,15 +62,18 @@ class KeyvAdapter implements KeyvStore {
   }
 
   /**
-   * Detects Keyv 6, the only version that reads this property. If no capabilities are declared, it passes TTLs as Keyv
-   * 5 does.
+   * Detects Keyv 6, the only version that reads this property. It declares no capabilities, so that Keyv 6 passes TTLs
+   * the same way as Keyv 5.
    */
   get capabilities(): undefined {
     this.#isKeyv6 = true
     return undefined
   }
 
-  /** The namespace is escaped, so that clearing the namespace `a` doesn't also clear `a:b`. */
+  /**
+   * The key prefix for this adapter's namespace. The namespace is escaped, so that clearing the namespace `a` doesn't
+   * also clear `a:b`.
+   */
   get #prefix(): string {
     return `${(this.namespace ?? '').replaceAll(/[%:]/g, encodeURIComponent)}:`
   }
@@ -78,7 +84,8 @@ class KeyvAdapter implements KeyvStore {
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     try {
-      // Check the size first. Deleting the key only after the store has rejected the value could remove a newer value.
+      // An oversized value deletes its key, so check the size before calling the store. If the key were deleted only
+      // after the store had rejected the value, a newer value could be removed.
       encodeValue(value, maxValueBytes)
     } catch (error) {
       if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#handleOversizedValue(key)
@@ -115,7 +122,10 @@ class KeyvAdapter implements KeyvStore {
     return Promise.all(keys.map((key) => this.has(key)))
   }
 
-  /** Keyv 6 expects one result per key. Keyv 5 expects a single result: whether any key existed, as with Redis. */
+  /**
+   * Deletes several keys. Keyv 6 expects one result per key. Keyv 5 expects a single result: whether any key existed,
+   * as with Redis.
+   */
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
     const results = await Promise.all(keys.map((key) => this.delete(key)))
     return this.#isKeyv6 ? results : results.some(Boolean)

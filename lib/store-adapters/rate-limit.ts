@@ -46,7 +46,7 @@ export function rateLimitStore(store: Store): RateLimitStore {
   let windowMs = 60_000
   return {
     prefix: `${counts.name}:`,
-    // A window read from an environment variable is a string, which rate-limit-redis also accepts.
+    // `windowMs` is a string if it was read from an environment variable. Accept that, as rate-limit-redis does.
     init: (options: { windowMs: unknown }) => void (windowMs = Number(options.windowMs)),
     get: async (key) => unlessExpired(await counts.get(toStoreKey(key))),
     increment: (key) => {
@@ -78,8 +78,8 @@ export function rateLimitStore(store: Store): RateLimitStore {
 
 const maxDateMs = 8.64e15
 /**
- * A count is stored this much longer than its window, so that neither a late request nor the database's clock ends the
- * window early.
+ * A request count is stored this much longer than its rate limit window, so that neither a slow request nor clock skew
+ * at the database can end the window early.
  */
 const expiryMarginMs = 60_000
 

@@ -13,7 +13,8 @@ export interface SessionExpiry {
 const maxSkippedRatio = 0.01
 const maxSkippedMs = 60_000
 /**
- * express-session recomputes `originalMaxAge` from two clock readings, so it can drift slightly without a real change.
+ * Differences in `originalMaxAge` below this are ignored. express-session recomputes it from two clock readings, so it
+ * can drift slightly without a real change.
  */
 const maxAgeToleranceMs = 100
 
@@ -23,8 +24,8 @@ export function toSessionExpiry(cookie: unknown, endsAt: number): SessionExpiry 
 }
 
 /**
- * Whether `next` extends `stored` by so little that the write can be skipped. An earlier expiry is never skipped, so no
- * session expires late.
+ * Whether `next` extends the stored session's expiry by so little that the write can be skipped. A change to an earlier
+ * expiry is never skipped, so no session expires late.
  */
 export function isNegligibleRenewal(stored: SessionExpiry, next: SessionExpiry): boolean {
   if (!hasSameCookie(stored, next)) return false
@@ -33,8 +34,8 @@ export function isNegligibleRenewal(stored: SessionExpiry, next: SessionExpiry):
 }
 
 /**
- * Whether a request that didn't change its cookie would overwrite a later expiry or a new cookie saved by another
- * request.
+ * Whether renewing a session would undo another request's change. That is the case if this request left its cookie
+ * unchanged, while another request has since saved a later expiry or a different cookie.
  */
 export function isStaleRenewal(loaded: SessionExpiry, stored: SessionExpiry, next: SessionExpiry): boolean {
   if (stored.endsAt === loaded.endsAt || !hasSameCookie(loaded, next)) return false

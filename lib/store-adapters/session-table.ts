@@ -56,8 +56,8 @@ export class SessionTable {
   async set(id: string, data: WebSession): Promise<void> {
     const [text, next] = [JSON.stringify(data), this.#nextExpiry(data)]
     const isFromRequest = data.req !== undefined
-    // If a session that this request has loaded or saved is missing from the store, it has ended and must not be
-    // recreated.
+    // Only update a session that this request has already loaded or saved. If it is missing from the store, it has been
+    // destroyed or has expired, and must not be recreated.
     if (isFromRequest && this.#getKnown(id, data) !== undefined) {
       return this.#trackWrite(
         id,
@@ -71,7 +71,8 @@ export class SessionTable {
   async touch(id: string, data: WebSession): Promise<void> {
     if (!isKey(id)) return
     const [known, next] = [this.#getKnown(id, data)?.expiry, this.#nextExpiry(data)]
-    // The response ends after this call, so don't return early while a save that had no callback is in flight.
+    // Skip a negligible renewal, unless a write for this session is in flight. The response ends when `touch`
+    // completes, so it must wait for an earlier save that the application didn't await.
     if (known !== undefined && isNegligibleRenewal(known, next) && !this.#pendingWrites.has(id)) return
     await this.#updateExistingSession(id, data, next, {
       canSkip: (stored) =>
@@ -108,7 +109,8 @@ export class SessionTable {
       renewed = JSON.stringify({ ...stored, cookie })
       return text ?? renewed
     }
-    // A renewal reads the session first, because a concurrent request has often renewed it already.
+    // A save reuses the item that was read earlier, which avoids a read. A renewal rereads the session, because a
+    // concurrent request has often renewed it already.
     change[seenItem] = text === undefined ? undefined : this.#getKnown(id, data)?.item
     try {
       await this.#store.update(id, change, (endsAt = Number.NaN) => {

@@ -15,7 +15,8 @@ export function networkNamespaceId({ isReal }: PeerPort): string {
 }
 
 /**
- * Identifies where a peer listens: its network namespace, plus its `bind` if that differs from the address in its name.
+ * Returns an ID for where a peer listens. It is derived from the network namespace, plus the `bind` option if that
+ * differs from the host in the peer's name.
  */
 export function listenerId(port: PeerPort): string {
   const { bind, name, isReal } = port
@@ -24,18 +25,19 @@ export function listenerId(port: PeerPort): string {
 }
 
 /**
- * Whether the member's loopback address may lead to a different socket from here. If so, a refused connection doesn't
- * prove that it is dead.
+ * Whether connecting to the peer `name` might reach the wrong socket, because it has a loopback address and listens in
+ * a different network namespace or on a different `bind` address. If so, a refused connection doesn't prove that the
+ * peer is dead.
  *
- * @param site the member's {@link listenerId}, or an empty string if it is unknown
+ * @param site that peer's {@link listenerId}, or an empty string if it is unknown
  */
 export function mayDialWrongSocket(port: PeerPort, name: string, site: string): boolean {
   return site !== '' && site !== networkNamespaceId(port) && isLoopback(parseAddress(name).host)
 }
 
 /**
- * Linux reuses a network namespace's number only after its last process has exited, so live namespaces never share an
- * ID.
+ * Returns a string that identifies this machine and network namespace. Linux reuses a namespace's number only after its
+ * last process has exited, so two live namespaces never get the same string.
  */
 function readNetworkNamespace(): string {
   const tryRead = (act: () => string): string | undefined => {

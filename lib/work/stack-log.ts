@@ -3,10 +3,10 @@ import { shortErrorMessage } from '../peer/health/problems.js'
 import { isSystemName } from '../peer/names.js'
 import type { PeerPort } from '../peer/port.js'
 
-/** The period that the line limits below apply to. Each distinct stack trace is logged once per period. */
+/** The period that `maxLines` and `maxLinesPerName` apply to. Each distinct stack trace is logged once per period. */
 const periodMs = 60_000
 const maxLines = 50
-/** Keeps one noisy handler from using up all lines. */
+/** The maximum number of log lines per handler and period, so that one noisy handler can't use up `maxLines`. */
 const maxLinesPerName = 5
 /** The maximum number of errors in one log line, counting the thrown error and its causes. */
 const maxErrors = 4

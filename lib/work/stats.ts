@@ -75,8 +75,8 @@ export class StatsWindow {
 export type AdvertisedStats = readonly (readonly [name: string, ...numbers: (number | null)[]])[]
 
 /**
- * Limits on an advertisement: the number of services (`maxAdvertised`) and the total length of their names
- * (`maxNamesLength`).
+ * Limits on the statistics in one advertisement: the number of services (`maxAdvertisedServices`) and the total length
+ * of their names (`maxNamesLength`).
  */
 const maxAdvertisedServices = 32
 const maxNamesLength = 8_192
@@ -108,7 +108,7 @@ function toNonNegativeNumber(value: unknown): number | undefined {
   return typeof value === 'number' && value >= 0 && value < Infinity ? value : undefined
 }
 
-/** The maximum number of services with their own counters. All others are counted under {@link otherService}. */
+/** The maximum number of services with their own counters. All others are counted under {@link otherServicesLabel}. */
 const maxServices = 64
 export const otherServicesLabel = '_other'
 

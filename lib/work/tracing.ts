@@ -37,8 +37,8 @@ const abandonReasons = new WeakSet<Error>()
 const maxCauses = 8
 
 /**
- * Creates an abort reason for a call whose result is no longer needed. Neither this error nor any error that it causes
- * marks a span as failed.
+ * Creates an abort reason for a call whose result is no longer needed. A tracing span isn't marked as failed if it ends
+ * with this error, or with an error that has it as a cause.
  */
 export function createAbandonReason(why: string): TelepathineError {
   const reason = new TelepathineError('ERR_ABORTED', why)
@@ -63,7 +63,7 @@ function endSpan(span: CallSpan | undefined, error: unknown): void {
   else span.end(error)
 }
 
-/** The parts of a trace that the client uses. */
+/** The methods of {@link CallTrace} that the RPC client uses. */
 export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'recordAttempt' | 'recordOutcome'>
 
 /**
@@ -163,7 +163,10 @@ export class CallTrace {
 export class ServeTrace {
   readonly #message: ServeMessage
   readonly #span: CallSpan | undefined
-  /** The async context in which the handler started. It is kept because subscribers may have bound stores to it. */
+  /**
+   * The async context in which the handler started. A generator is resumed in this context, because diagnostics channel
+   * subscribers may have bound `AsyncLocalStorage` stores to it.
+   */
   #context: AsyncResource | undefined
 
   /**
@@ -253,7 +256,7 @@ const traceFixedBytes = 25
 export const maxTraceStateBytes = maxTraceBytes - traceFixedBytes
 
 const traceparentFormat = /^00-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})$/
-/** Printable ASCII, as in HTTP headers. */
+/** A trace state may contain only printable ASCII, as in HTTP headers. */
 const tracestateFormat = /^[\x20-\x7e]*$/
 
 /** Encodes a trace context. Returns undefined if its `traceparent` is invalid. */

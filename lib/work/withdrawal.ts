@@ -11,7 +11,10 @@ export class ServiceWithdrawal implements PendingShutdown {
   readonly #service: LocalService
   readonly #grace: TimeLimit
 
-  /** `awaitsResponses` is false during a dispatcher shutdown, which waits for all callers afterward anyway. */
+  /**
+   * With `awaitsResponses`, the withdrawal also waits until callers have read their responses. It is false during a
+   * dispatcher shutdown, which waits for all callers afterward anyway.
+   */
   constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsResponses = false }) {
     this.#router = router
     this.#service = service

@@ -1,10 +1,13 @@
 import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import { PeerPairMap } from './pairs.js'
 
-/** Two peers that stay connected must agree within this time. */
+/** If two peers stay connected, each must receive the other's data within this time. */
 export const agreementTimeoutMs = 15_000
 
-/** Compares an observer with a snapshot of another peer's data, and describes a missing item if there is one. */
+/**
+ * Compares an observer's data with a snapshot of another peer's data. Describes an item that the observer is missing,
+ * or returns undefined if it has everything.
+ */
 export type FindMissing = (observer: ObservedPeer) => { readonly expected: string; readonly found: string } | undefined
 
 /** Gives {@link AgreementCheck} access to the peers' data and connectivity. */

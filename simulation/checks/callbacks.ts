@@ -6,7 +6,10 @@ import { bytesEqual } from './convergence.js'
 
 type KeyNotice = Extract<Notice, { kind: 'set' | 'delete' | 'expired' }>
 
-/** Checks that reading a key after a notice returns the notice's value, unless the same batch changes the key again. */
+/**
+ * Checks that when the protocol reports a change to a key (a notice), reading that key returns the reported value,
+ * unless a later notice in the same batch changes the key again.
+ */
 export class CallbacksCheck implements Check {
   readonly #context: CheckContext
 
@@ -33,8 +36,9 @@ export class CallbacksCheck implements Check {
   }
 
   /**
-   * Whether the value that was read comes from a later write by the owner, in the same incarnation or a later one. This
-   * happens because full peers apply a whole batch before they deliver its notices one by one.
+   * Whether the value that was read comes from a later write by the key's owner, in the same incarnation or a later
+   * one. This happens because a real `Telepathine` peer applies a whole batch of changes before it emits their events
+   * one by one.
    */
   #wasOverwritten(o: ObservedPeer, notice: KeyNotice, reading: ReturnType<ObservedPeer['read']>): boolean {
     const { truth } = this.#context

@@ -47,7 +47,10 @@ export class CountersCheck implements Check {
     }
   }
 
-  /** Captures a peer's current shares, which the other peers must catch up with. */
+  /**
+   * Captures a peer's current counter shares, and returns a function that checks whether another peer has caught up
+   * with them.
+   */
   snapshot(peer: ObservedPeer): FindMissing {
     const shares = this.#read(peer) ?? []
     return (observer) => {

@@ -5,7 +5,10 @@ interface Crash {
   readonly peer: string
   readonly incarnation: number
   readonly atMs: number
-  /** The observers that haven't detected the crash yet. Maps each one's index to its total stall time at the crash. */
+  /**
+   * The observers that haven't detected the crash yet. Maps each observer's index to the total time that it had been
+   * stalled before the crash.
+   */
   readonly waiting: Map<number, number>
   /** Each observer's detection time, excluding its own stalls, in order of detection. */
   readonly detectionTimesMs: number[]
@@ -25,7 +28,10 @@ export class DetectionCheck implements Check {
   readonly deaths: Crash[] = []
   /** Number of times that an observer declared a running peer dead. */
   falseVerdicts = 0
-  /** Like {@link falseVerdicts}, but counts a peer only once until all its observers consider it alive again. */
+  /**
+   * Number of false positives. Unlike {@link falseVerdicts}, this doesn't count a peer again until all observers that
+   * declared it dead consider it alive again.
+   */
   falseDeaths = 0
   /** Running peers that are wrongly considered dead, each with the indices of the observers that think so. */
   readonly #falselyDead = new Map<string, Set<number>>()
@@ -38,7 +44,10 @@ export class DetectionCheck implements Check {
     this.#stalledMs = stalledMs
   }
 
-  /** Records a crash. Every peer in `up` that considers the current incarnation alive must detect it. */
+  /**
+   * Records that a peer crashed. Each running peer (`up`) that considers the crashed incarnation alive must then detect
+   * the crash.
+   */
   recordCrash(peer: ObservedPeer, up: readonly ObservedPeer[]): void {
     const incarnation = this.#context.truth.current(peer.name)?.incarnations.at(-1) ?? 0
     const waiting = new Map<number, number>()

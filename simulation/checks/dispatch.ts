@@ -14,13 +14,13 @@ export interface CallInfo {
   readonly dueMs: number
 }
 
-/** The outcome of a call: either the ID that the worker returned, or an error. */
+/** The outcome of a call: either the worker's result, which should be the call's ID, or an error. */
 export type CallOutcome = { readonly value: unknown } | { readonly code: string; readonly maybeExecuted: boolean }
 
 /** A dispatcher's gauges and their limits. */
 export interface DispatcherGauges {
   readonly pending: number
-  /** Calls in the admission queue. */
+  /** Number of calls that are waiting for admission, because the `maxPending` limit was reached. */
   readonly waiting: number
   readonly maxPending: number
   readonly inflight: number
@@ -156,7 +156,10 @@ export class DispatchCheck {
     this.#report('settled by its deadline', [made.caller], `by ${dueMs}`, found)
   }
 
-  /** Checks that an error only claims that a call didn't run if that is true. */
+  /**
+   * Checks that an error with `maybeExecuted: false` is accurate, meaning that the call never ran. Idempotent calls are
+   * exempt.
+   */
   #checkError({ made, executions }: CallRecord, error: { code: string; maybeExecuted: boolean }): void {
     const { code, maybeExecuted } = error
     if (maybeExecuted || executions === 0 || made.idempotent) return

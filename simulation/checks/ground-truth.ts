@@ -1,6 +1,6 @@
 import { fingerprint } from '../report/trace.js'
 
-/** One change of a key by its owner. */
+/** One write to a key, made by the peer that owns the key. */
 export interface Write {
   /** The sequence number of this write within its incarnation. */
   readonly order: number
@@ -23,8 +23,9 @@ export interface PublishedEvent {
 /** Everything that a peer did between one start and the next stop or crash. */
 export interface IncarnationRecord {
   /**
-   * The incarnation numbers that the peer used. There is usually one, and the list is empty until it is known. A peer
-   * switches to a higher number if it learns that an earlier incarnation had the same or a higher one.
+   * The incarnation numbers that the peer used during this run, usually just one. The list is empty until the first
+   * number is known. A peer switches to a higher number if it learns that one of its earlier runs used the same number
+   * or a higher one.
    */
   readonly incarnations: number[]
   readonly startedAtMs: number
@@ -39,7 +40,9 @@ export interface IncarnationRecord {
 
 /** Records what each peer actually did, so that checks can compare it with what the other peers see. */
 export class GroundTruth {
-  /** When a recorded message was last replayed, in virtual milliseconds. A replayed message can be of any age. */
+  /**
+   * When the simulator last replayed a captured message, in virtual milliseconds. A replayed message can be of any age.
+   */
   replayedAtMs = -Infinity
   /** Keys that any peer ever set to the value `undefined`. A read cannot distinguish those from missing keys. */
   readonly keysSetToUndefined = new Set<string>()
@@ -51,7 +54,9 @@ export class GroundTruth {
     this.#nowMs = nowMs
   }
 
-  /** Records that a peer started. Its incarnation can be added later with {@link addIncarnation}. */
+  /**
+   * Records that a peer started. If its incarnation number isn't known yet, add it later with {@link addIncarnation}.
+   */
   recordStart(peer: string, incarnation?: number): void {
     let records = this.#records.get(peer)
     if (records === undefined) this.#records.set(peer, (records = []))

@@ -5,15 +5,15 @@ import { fingerprint } from '../report/trace.js'
 import { bytesEqual } from './convergence.js'
 import { PeerPairMap } from './pairs.js'
 
-/** What an observer has reported about the keys of a peer. */
+/** The changes to one peer's keys that an observer has reported to the application. */
 interface ReportedKeys {
   incarnation: number
   /**
-   * The {@link Write.order} of the last reported write to each key. If several writes have the reported value, this is
-   * the earliest possible one.
+   * For each key, the sequence number ({@link Write.order}) of the last write that the observer reported. If several
+   * writes have the reported value, the earliest possible one is assumed.
    */
   readonly orders: Map<string, number>
-  /** When the value of each key was reported. */
+  /** When the observer last reported a value for each key, in virtual milliseconds. */
   readonly arrivalsMs: Map<string, number>
   /** The highest version of any reported key. */
   version: number
@@ -35,7 +35,10 @@ interface Removal {
 const lateExpiryMs = 20_000
 const earlyExpiryMs = 10
 
-/** How long after a key's removal the `peer:new` or `peer:forgotten` notice that explains it may arrive. */
+/**
+ * A key is also removed when its owner restarts or is forgotten. In that case, the `peer:new` or `peer:forgotten`
+ * notice must follow the removal within this time.
+ */
 const explanationTimeoutMs = 5_000
 
 /**
@@ -45,7 +48,10 @@ const explanationTimeoutMs = 5_000
 export class KeyHistoryCheck implements Check {
   readonly #context: CheckContext
   readonly #seen = new PeerPairMap<ReportedKeys>()
-  /** Removals that are only valid if a later notice explains them, oldest first. */
+  /**
+   * Key removals that match no deletion or expiration, oldest first. Each is a violation unless a `peer:new` or
+   * `peer:forgotten` notice follows.
+   */
   #unexplainedRemovals: Removal[] = []
   #sweepCount = 0
 
@@ -155,7 +161,7 @@ export class KeyHistoryCheck implements Check {
     else this.#unexplainedRemovals.push({ observer, peer, key, atMs: nowMs })
   }
 
-  /** Reports removals that no notice has explained in time. */
+  /** Reports the key removals that no `peer:new` or `peer:forgotten` notice has explained in time. */
   #reportUnexplained(): void {
     const untilMs = this.#context.nowMs() - explanationTimeoutMs
     const recent = this.#unexplainedRemovals.findIndex(({ atMs }) => atMs >= untilMs)
@@ -176,7 +182,8 @@ export class KeyHistoryCheck implements Check {
       const last = seen.orders.get(key) ?? -1
       const hash = fingerprint(reading.value)
       const arrivalMs = seen.arrivalsMs.get(key)
-      // The copy could come from any write of this value made before it arrived, and their TTLs may differ.
+      // The observer's copy could come from any write of this value that was made before the copy arrived, and those
+      // writes may have different TTLs.
       const writes = (record.keys.get(key) ?? []).filter(
         (write) => write.order >= last && write.hash === hash && write.atMs <= (arrivalMs ?? Infinity),
       )
@@ -193,7 +200,8 @@ export class KeyHistoryCheck implements Check {
   }
 
   /**
-   * Returns when a copy must expire. A replayed message can deliver a write at any time, with up to its full TTL left.
+   * Returns the time by which an observer's copy of a write must expire. If a message was replayed after the write, the
+   * copy may have arrived at any time with up to its full TTL left.
    */
   #latestExpiryMs({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
     return this.#context.truth.replayedAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs

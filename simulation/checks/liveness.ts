@@ -2,7 +2,10 @@ import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
 import { PeerPairMap } from './pairs.js'
 
-/** How long after a crash or a replayed message the delayed messages can still make a peer appear alive. */
+/**
+ * Delayed messages can make a crashed peer appear alive for this long after the crash, or after the last replayed
+ * message.
+ */
 const lateMessagesMs = 60_000
 
 interface Membership {
@@ -83,7 +86,7 @@ export class LivenessCheck implements Check {
     }
     const incarnation = known?.incarnation ?? 0
     const view = observer.view(peer)
-    // If the peer came back later in the same batch, the view is newer than this notice.
+    // If the peer came back later in the same batch of notices, `view` already shows that newer state.
     const isBack = rest.some((later) => later.kind === 'peer:start' && later.peer === peer)
     const beat = view?.state === 'dead' && !isBack ? view.beat : undefined
     this.#members.set(observer, peer, { incarnation, state: reason, beat })

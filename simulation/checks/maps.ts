@@ -2,7 +2,10 @@ import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import type { FindMissing } from './agreement.js'
 import { PeerPairMap } from './pairs.js'
 
-/** How long a value may stay readable after it expires. Messages carry the remaining TTL, so delays extend it. */
+/**
+ * How long a value may stay readable after it expires. Messages carry the remaining TTL, so a delayed message extends
+ * the value's life.
+ */
 const lateExpiryMs = 60_000
 
 /** One write to a shared map. */
@@ -11,7 +14,10 @@ export interface MapWrite {
   /** Identifies the value. Deletions have an ID too. */
   readonly id: number
   readonly isDeletion: boolean
-  /** The highest timestamp wins. Ties go to a deletion, then to the longer value, then to the higher value. */
+  /**
+   * The write's timestamp. The write with the highest timestamp wins, and ties go to a deletion, then to the longer
+   * value, then to the higher value.
+   */
   readonly stamp: number
   readonly bytes: number
   /** When the value expires, in virtual milliseconds, or Infinity if it never does. */
@@ -21,7 +27,7 @@ export interface MapWrite {
 /** A peer's view of a key: the ID of its value, if any, and the timestamp of the latest known write. */
 export interface MapReading {
   readonly id: number | undefined
-  /** 0 if the peer knows of no write. */
+  /** The timestamp of the latest write that the peer knows of, or 0 if there is none. */
   readonly stamp: number
 }
 
@@ -30,7 +36,7 @@ export type ReadMap = (observer: ObservedPeer, key: string) => MapReading | unde
 
 interface SeenWrite {
   readonly write: MapWrite
-  /** Whether the key has since been seen without a value. */
+  /** Whether the peer has since found the key without a value. */
   readonly isGone: boolean
 }
 
@@ -39,7 +45,10 @@ interface SeenWrite {
  * an older or deleted value, and must not lose a value without a reason.
  */
 export class SharedMapsCheck implements Check {
-  /** How many times a peer lost a value because another with the same timestamp expired, which is a known issue. */
+  /**
+   * How many times a peer lost a value because a different value with the same timestamp expired. This is a known
+   * issue, so it isn't reported as a violation.
+   */
   equalStampLosses = 0
   readonly #context: CheckContext
   readonly #read: ReadMap
@@ -73,8 +82,8 @@ export class SharedMapsCheck implements Check {
   }
 
   /**
-   * Captures the writes that a peer currently sees. Other peers must see the same or later writes, except for values
-   * with a TTL, which may never reach them.
+   * Captures the writes that a peer currently sees, and returns a function that checks whether another peer sees the
+   * same writes or later ones. Values with a TTL are exempt, because they may expire before they arrive.
    */
   snapshot(peer: ObservedPeer): FindMissing {
     const writes = [...this.#writes.keys()].flatMap((key) => this.#seen.get(peer, key)?.write ?? [])

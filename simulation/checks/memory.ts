@@ -14,7 +14,7 @@ export class MemoryLeakCheck {
   readonly #measureBytes: () => number
   #baselineBytes = Infinity
 
-  /** `heldBytes` measures memory usage. By default, it returns heap plus external memory after garbage collection. */
+  /** `measureBytes` returns the memory usage. The default is heap plus external memory after garbage collection. */
   constructor(report: ReportViolation, measureBytes: () => number = measureMemoryAfterGC) {
     this.#report = report
     this.#measureBytes = measureBytes

@@ -1,4 +1,4 @@
-/** Identifies one incarnation of a simulated peer. */
+/** Identifies one run of a simulated peer. `epoch` increases each time the peer starts. */
 interface Observer {
   readonly index: number
   readonly epoch: number

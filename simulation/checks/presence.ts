@@ -8,7 +8,7 @@ import { PeerPairMap } from './pairs.js'
  */
 export class PresenceCheck {
   readonly #reportViolation: ReportViolation
-  /** Whether an entry is listed, by observer and entry. */
+  /** Whether each presence entry is currently in each observer's list. */
   readonly #listed = new PeerPairMap<boolean>()
   /** The name of the peer that tracks or used to track each entry. */
   readonly #tracked = new Map<string, string>()
@@ -32,7 +32,8 @@ export class PresenceCheck {
   }
 
   /**
-   * Captures which of its own entries a peer lists. Other peers must match this, except for entries that change later.
+   * Captures which of a peer's own presence entries are in its list, and returns a function that checks whether another
+   * peer's list matches. Entries that the owner changes later are exempt.
    */
   snapshot(peer: ObservedPeer): FindMissing {
     const own = [...this.#tracked]

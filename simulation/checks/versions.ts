@@ -15,7 +15,10 @@ interface SeenVersions {
 export class VersionsCheck implements Check {
   readonly #context: CheckContext
   readonly #seen = new PeerPairMap<SeenVersions>()
-  /** The names of all running peers. After each step, the observer's view of one of them is checked, in rotation. */
+  /**
+   * The names of all running peers. Each time an observer processes a message or timer, its view of one of these peers
+   * is checked, in round-robin order.
+   */
   #names: readonly string[] = []
   #rotation = 0
 

@@ -18,8 +18,8 @@ b.hearOnce('reply', async (data, fromPeer) => {
   await a.stop()
 })
 
-// Peer b publishes these events before it knows any other peer. Peers that it discovers within an event's lifetime (20
-// s by default) still receive them.
+// Peer b publishes these events before it knows any other peer. A peer still receives them if b discovers it within the
+// events' lifetime, which is 20 seconds by default.
 b.on('start', () => {
   b.say('order:new', { item: 'tea' })
   b.say('order:paid', { cents: 320 })

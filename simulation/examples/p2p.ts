@@ -31,7 +31,7 @@ await Promise.all([...peers, writer].map((peer) => peer.joined()))
 writer.set('somekey', 'somevalue')
 writer.set('somekey2', 'for a while', Date.now() + 2_000)
 
-// All other peers can read them.
+// All other peers can read both keys.
 await Promise.all(
   peers.map(
     (peer) =>

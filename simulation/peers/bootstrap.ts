@@ -16,8 +16,8 @@ export interface BootstrapPeer {
 }
 
 /**
- * Encodes a single delta that describes all peers, with the first one as its sender. Peers that receive it form a
- * cluster immediately, whereas thousands of peers would take most of an hour to join one by one.
+ * Encodes a single delta message that describes all peers, with the first peer as its sender. Peers that receive it
+ * form a cluster immediately, whereas thousands of peers would take most of an hour to join one by one.
  *
  * @throws RangeError if there are no peers
  */
@@ -33,7 +33,7 @@ export function encodeBootstrapMessage(newPeers: readonly BootstrapPeer[], confi
   memberList.setSelf(first)
   const writer = new Writer(1 << 20)
   writeHeader(writer, Message.delta, clusterTag(config.cluster), { ...first.identity, beat: 0 })
-  // The delta isn't a response to a request, and carries no rates.
+  // These header fields are zero, because the delta isn't a response to a request and carries no rates.
   for (let i = 0; i < 4; i++) writer.u8(0)
   const sections = new Sections(memberList, config, () => {})
   for (const member of [first, ...others]) {

@@ -40,7 +40,7 @@ function logarithmicAxis(firstMs: number, endMs: number): Axis {
   const positionOf = (ms: number): number => Math.max(0, Math.log(ms / fromMs) / Math.log(toMs / fromMs))
   return {
     positionOf,
-    // Measured from the right, so that rounding can't cut off the last point.
+    // Compute from the right end of the axis, so that rounding can't cut off the last point.
     msAt: (position) => toMs * (fromMs / toMs) ** (1 - position),
     labels: times.map((ms) => [
       positionOf(ms),
@@ -50,7 +50,8 @@ function logarithmicAxis(firstMs: number, endMs: number): Axis {
 }
 
 /**
- * Returns the `digits` multiples of powers of ten, from the last one below `firstMs` to the first at or above `endMs`.
+ * Returns the tick times for a logarithmic axis: each of `digits` times each power of ten. They run from the last tick
+ * below `firstMs` to the first tick at or above `endMs`.
  */
 function tickTimes(firstMs: number, endMs: number, digits: readonly number[]): number[] {
   const times: number[] = []

@@ -17,7 +17,8 @@ export function plot(curve: Curve, scale: Scale, columns = 60, rows = 6): string
 }
 
 /**
- * Returns the axis line with its ticks, and the line of labels. A label that would touch the previous one is omitted.
+ * Draws the time axis as two lines of text: the axis with its ticks, and the labels. A label that would touch the
+ * previous one is omitted.
  */
 function drawAxis({ labels }: Axis, columns: number): [string, string] {
   const head = '  0 % └'

@@ -15,7 +15,10 @@ export interface FaultResults {
   readonly droppedBy: number
   /** The highest number of times that any one healthy peer saw the sick peer come back during the fault. */
   readonly flaps: number
-  /** The longest time that the sick peer was missing a write, measured up to the end of the fault. */
+  /**
+   * The longest time that a write took to reach the sick peer. A write that never arrived is measured up to the end of
+   * the fault.
+   */
   readonly writeMaxMs: number
   /**
    * How many times a healthy peer was declared dead by other healthy peers (`falseDeaths`) and by the sick peer
@@ -23,7 +26,7 @@ export interface FaultResults {
    */
   readonly falseDeaths: number
   readonly falseDeathsAtSick: number
-  /** Calls without a routing key. `keyed` counts those with one. */
+  /** The counts for calls without a routing key. `keyed` has the counts for calls with a routing key. */
   readonly plain: Readonly<CallCounts>
   readonly keyed: Readonly<CallCounts>
   /** Time from removing the fault until all peers converged, or null if they didn't. */

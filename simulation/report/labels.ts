@@ -79,7 +79,7 @@ const labels = {
 /** A single value, or a set of named counts. */
 type Metric = number | string | boolean | Readonly<Record<string, number>>
 
-/** The results of a run. A metric that has no label is a compile error. */
+/** The results of a run. Using a metric that has no entry in `labels` is a compile error. */
 export type ScenarioMetrics = { readonly [Key in keyof typeof labels]?: Metric }
 
 /** Returns each metric's label and formatted value. A set of named counts produces one row per name. */

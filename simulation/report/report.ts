@@ -106,7 +106,7 @@ function combinedRunsJSON(scenario: Scenario, runs: readonly Run[]): Readonly<Re
 function formatDetails(scenario: Scenario, { settings, outcome, wallMs }: Run): string {
   const rows = labelMetrics({
     scenario: scenario.name,
-    // A string isn't formatted with commas, so it can be pasted into `--seed`.
+    // Pass the seed as a string so that it is printed without commas and can be pasted into `--seed`.
     seed: String(settings.seed),
     ...outcome.figures,
     virtualMs: outcome.virtualMs,

@@ -1,9 +1,10 @@
 /**
  * A running hash of all events in a run, in order, so that equal hashes mean identical runs. It mixes 32-bit words into
- * two lanes using multiplication and XOR. This is fast enough for every byte of every message, but isn't cryptographic.
+ * two accumulators using multiplication and XOR. This is fast enough for every byte of every message, but isn't
+ * cryptographic.
  */
 export class Trace {
-  // Keep both lanes within the signed 32-bit range, because V8 allocates an object for any other number.
+  // Keep both accumulators within the signed 32-bit range, because V8 allocates an object for any other number.
   #a = 0x811c9dc5 | 0
   #b = 0x9e3779b9 | 0
 
@@ -62,7 +63,7 @@ export function fingerprint(bytes: Uint8Array): number {
   return trace.hash53
 }
 
-/** At this length and above, a `DataView` is faster than reading individual bytes. */
+/** For inputs of at least this many bytes, a `DataView` is faster than reading individual bytes. */
 const minDataViewBytes = 256
 
 function wordAt(bytes: Uint8Array, i: number): number {
@@ -70,7 +71,7 @@ function wordAt(bytes: Uint8Array, i: number): number {
   return low | ((bytes[i + 2] as number) << 16) | ((bytes[i + 3] as number) << 24)
 }
 
-/** Combines the trailing bytes (fewer than four) with the length. */
+/** Packs the trailing bytes (fewer than four) and the input's length into one 32-bit word. */
 function tailWord(bytes: Uint8Array, from: number): number {
   let rest = bytes.length
   for (let i = from; i < bytes.length; i++) rest = (rest << 8) ^ (bytes[i] as number)

@@ -18,10 +18,13 @@ const convergenceTimeoutMs = 60_000
 /** Time limit for new keys and events to reach all peers of the converged cluster. */
 const deliveryTimeoutMs = 10_000
 
-/** Added to the run's random seed to get the message fuzzer's seed. */
+/** Added to the run's random seed to get a separate seed for the `MessageFuzzer`, which sends invalid messages. */
 const fuzzerSeedOffset = 2 ** 40
 
-/** Each run omits some kinds of step at random, so that rare combinations also occur. */
+/**
+ * The kinds of step (writes and faults) that a run performs. Each run omits some kinds at random, so that rare
+ * combinations also occur.
+ */
 const stepKinds = [
   'set',
   'expire',
@@ -72,8 +75,8 @@ const weights: Readonly<Record<(typeof stepKinds)[number], number>> = {
 }
 
 /**
- * The seed determines the number of peers, the network conditions and all faults. No invariant may be violated while
- * faults occur. After the last fault, the cluster must converge within a time limit.
+ * Runs random writes and faults. The random seed determines the number of peers, the network conditions and all faults.
+ * No invariant may be violated, and the cluster must converge within a time limit after the last fault.
  */
 export const chaos = createChaosScenario(choices.chaos, {})
 
@@ -95,7 +98,7 @@ interface ChaosLayer {
   readonly figures: ScenarioMetrics
   /** Performs one of the layer's steps on a running peer. */
   step(kind: string, peer: BarePeer, random: Random): void
-  /** Describes where the running peers still disagree. */
+  /** Describes the differences that remain between the running peers' data in this layer. */
   differences(): string[]
 }
 
@@ -146,7 +149,8 @@ class FaultInjector {
     beside: Release | undefined,
     createLayer: ((cluster: Cluster) => ChaosLayer) | undefined,
   ) {
-    // This doesn't use the run's random generator, because `--peers` must not affect the other random choices.
+    // Compute the number of peers without the run's random generator, so that passing `--peers` doesn't change the
+    // other random choices.
     const peers = settings.peers ?? 3 + ((settings.seed * 7919) % (createLayer === undefined ? 18 : 6))
     const loss = settings.loss
     this.cluster = new Cluster({
@@ -170,15 +174,17 @@ class FaultInjector {
     const names = new Set<string>([...mixture, ...Object.keys(this.#layer?.weights ?? {})])
     const bag = [...names].flatMap((kind) => Array.from({ length: all[kind] ?? 0 }, () => kind))
     this.#weightedKinds = bag.filter((kind) => !this.#excludedKinds.includes(kind))
-    // The fuzzer has its own seed, because `--without stranger` must not affect the other random choices.
+    // The fuzzer has its own seed, so that disabling it with `--without stranger` doesn't change the other random
+    // choices.
     const random = seededRandom(settings.seed + fuzzerSeedOffset)
     if (randomChance(random, 0.5) && !this.#excludedKinds.includes('stranger')) this.#startFuzzer(random)
   }
 
-  /** Performs all steps. */
+  /** Performs all of the run's steps, at random intervals. */
   injectFaults(): void {
     for (; this.steps < this.#maxSteps; this.steps++) {
-      // Each step has its own generator, so that removing steps or kinds doesn't change the remaining steps.
+      // Each step has its own random generator, so that removing steps or kinds of step doesn't change the remaining
+      // ones.
       const random = this.#random.fork(String(this.steps))
       this.cluster.world.run(this.#meanIntervalMs * 2 * random.unit())
       const kind = pick(random, this.#weightedKinds)
@@ -212,7 +218,7 @@ class FaultInjector {
     for (const peer of this.cluster.peers) if (!peer.isUp) this.cluster.start(peer)
   }
 
-  /** Checks that a new key and a new event of each peer reach all others exactly once. */
+  /** Makes each peer set a key and publish an event, and checks that both reach every other peer exactly once. */
   checkDelivery(): void {
     const up = this.cluster.world.up()
     const received = new Map<string, number>()
@@ -226,7 +232,8 @@ class FaultInjector {
     for (const peer of this.cluster.peers) {
       if (!peer.isUp) continue
       peer.set('last word', this.#uniqueValue(20))
-      // All peers have joined by now, so an event reaches everyone whether or not it is kept for joining peers.
+      // All peers have joined by now, so the event must reach all of them regardless of the last argument,
+      // `forJoiners`.
       peer.say('last call', this.#uniqueValue(20), 20_000, peer.index % 2 === 0)
     }
     const others = up.length - 1

@@ -18,10 +18,9 @@ const convergenceTimeoutMs = 60_000
 /** Time limit for all peers to detect a crash. */
 const detectionTimeoutMs = 10_000
 
-/** This is short, so that the run also covers the removal of dead peers. */
+/** How long dead peers are remembered. It is short, so that the run also covers their removal. */
 const forgetAfterMs = 20_000
 
-/** Number of keys per peer. */
 const keysPerPeer = 5
 
 /** Peers keep crashing, leaving and rejoining while others set keys. Checks that no memory leaks. */

@@ -18,10 +18,13 @@ import type { Outcome, ProgressLogger } from './scenario.js'
 /** Number of seed peers, through which all other peers join. */
 const maxSeeds = 3
 
-/** Larger clusters start with full membership, because joining one by one would take up most of the run. */
+/**
+ * In larger clusters, the simulator gives every peer the full member list at startup, because joining one by one would
+ * take up most of the run.
+ */
 const maxPeersWithoutBootstrap = 500
 
-/** The checks sample approximately this many (observer, peer) pairs at most. */
+/** The approximate limit on the number of (observer, peer) pairs that the checks inspect. */
 const maxWatchedPairs = 40_000
 
 /** The initial sampling interval for the chart. It doubles whenever there are more than `maxSamples` points. */
@@ -34,7 +37,7 @@ const joinTimeoutMs = 120_000
 /** The title of the default chart, which is used unless a scenario records its own curve. */
 export const membershipChartTitle = 'Peers that consider each other alive, by time since startup'
 
-/** Options for a cluster of bare peers. */
+/** Options for a {@link Cluster}. */
 export interface ClusterOptions {
   readonly peers: number
   readonly seed: number
@@ -47,7 +50,10 @@ export interface ClusterOptions {
   readonly onCue?: CueListener | undefined
 }
 
-/** A cluster of bare peers for a scenario, with the standard checks and some inexpensive statistics. */
+/**
+ * A cluster of {@link BarePeer}s, which run only the gossip protocol. It includes the standard invariant checks and
+ * some inexpensive statistics.
+ */
 export class Cluster {
   readonly world: World
   readonly peers: BarePeer[] = []
@@ -62,13 +68,13 @@ export class Cluster {
   /** Number of other peers that each peer considers alive, by index. */
   readonly #liveCounts: number[] = []
   /**
-   * The fraction of (observer, peer) pairs over time in which the observer considers the peer alive. Only running peers
-   * are counted.
+   * The chart's `[ms, fraction]` points. Each gives the fraction of ordered pairs of running peers in which the first
+   * peer considers the second alive.
    */
   #curve: (readonly [number, number])[] = [[0, 0]]
   #sampleMs = sampleMs
   #previousTraffic = createTrafficCounters()
-  /** Whether peers start without seeds, because they will receive the complete membership. */
+  /** Whether peers start without seeds, because the simulator is about to send them the full member list. */
   #awaitsBootstrap: boolean
 
   constructor(options: ClusterOptions) {
@@ -151,7 +157,7 @@ export class Cluster {
     this.#awaitsBootstrap = false
     const newPeers = this.peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
     const message = encodeBootstrapMessage(newPeers, this.#config)
-    // The first peer can't receive a message from itself, so it gets one from a different sender.
+    // The first peer is the sender of `message` and can't receive its own message, so it gets one from the last peer.
     const forFirst = encodeBootstrapMessage(newPeers.toReversed(), this.#config)
     for (const [i, peer] of this.peers.entries()) {
       peer.transport?.frameArrives(i === 0 ? forFirst : message, peerNameForIndex(0))
@@ -179,7 +185,7 @@ export class Cluster {
 
   /** Builds the result of a scenario. */
   outcome(figures: Outcome['figures'], isConverged: boolean, curve: Outcome['curve'] = this.#curve): Outcome {
-    // The cluster may have recovered since the last sample.
+    // Take a final sample, because the cluster may have recovered since the previous one.
     this.#sample()
     const { violations } = this.world.checker
     return { figures, violations, isConverged, virtualMs: this.nowMs, trace: String(this.world.trace), curve }

@@ -11,7 +11,10 @@ const settleMs = 10_000
 /** Time limit for all peers to detect a crash. */
 const detectionTimeoutMs = 30_000
 
-/** The approximate delay between the last detection and the restart. The same delay follows the restart. */
+/**
+ * The mean delay before a crashed peer restarts, once all peers have detected the crash. The run also waits this long
+ * after the restart.
+ */
 const restartDelayMs = 3_000
 
 /** Mean interval between a peer's stalls. Each stall lasts up to `maxStallMs`. */

@@ -11,8 +11,8 @@ export type Action =
   | { readonly kind: 'write'; readonly keys: number }
   | { readonly kind: 'heal' }
 
-/** An action, together with the cluster that it affects. */
+/** Announces a scenario's next action to the animation recorder, together with the cluster that the action affects. */
 export type Cue = Action & { readonly world: World; readonly peers: readonly BarePeer[] }
 
-/** Receives a run's cues. A listener may read any state, but must not modify it. */
+/** Called before each of a scenario's actions. A listener may read any state, but must not modify it. */
 export type CueListener = (cue: Cue) => void

@@ -5,7 +5,10 @@ import { rounded } from './statistics.js'
 
 /** Counts how often peers declare each other dead in a cluster that has one degraded ("sick") peer. */
 export class DeathCounter {
-  /** For each healthy peer that has declared the sick peer dead, how many times it has seen it come back. */
+  /**
+   * Maps each healthy peer that has declared the sick peer dead to the number of times that it saw the sick peer come
+   * back.
+   */
   readonly #flapCounts = new Map<Telepathine, number>()
   #droppedMs: number | null = null
   #falseDeaths = 0

@@ -10,7 +10,7 @@ import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Outcome, Scenario, Settings } from './scenario.js'
 
-/** The kinds of step other than calls. */
+/** The kinds of fault and recovery step that a run performs between calls. */
 const kinds = [
   'crash',
   'vanish',
@@ -28,8 +28,8 @@ const kinds = [
 type StepKind = (typeof kinds)[number]
 
 /**
- * The services that every peer offers. `slots` gives each one's `[concurrency, queue]`, which are low enough to cause
- * overload.
+ * The services that every peer offers. `slots` gives each service's `[concurrency, queue]` options, which are low
+ * enough to cause overload.
  */
 const services = ['quick', 'slow', 'narrow'] as const
 const slots = { quick: [64, 64], slow: [16, 8], narrow: [2, 2] } as const
@@ -216,7 +216,7 @@ class DispatchRun {
     const { pending, inflight, heldBytes } = work.stats
     const maxSlots = services.reduce((sum, service) => sum + slots[service][0] + slots[service][1], 0)
     const dispatchers = 1 + stopping.size
-    // A peer's dispatchers share all gauges, except for their admission queues.
+    // All dispatchers on a peer report the same stats, except for `waiting`, which has to be summed.
     const waiting = [work, ...stopping].reduce((sum, { stats }) => sum + stats.waiting, 0)
     return {
       pending,

@@ -2,13 +2,16 @@ import { TelepathineError } from '../../lib/common/errors.js'
 import type { BarePeer } from '../peers/bare-peer.js'
 import type { Cluster } from './cluster.js'
 
-/** Number of keys that each peer updates in rotation. */
+/** Number of keys that each peer updates, in round-robin order. */
 const keysPerPeer = 20
 
 /** A peer and the statistics of its updates. */
 export interface FloodWriter {
   readonly peer: BarePeer
-  /** Whether the peer waits for `drain` after `set` returns false. If not, it keeps writing until `set` throws. */
+  /**
+   * Whether the peer waits for the `drain` event after `set` returns false. If not, it keeps writing until `set`
+   * throws.
+   */
   readonly waitsForDrain: boolean
   /** The time of each accepted update, in virtual milliseconds. */
   readonly setAtMs: number[]
@@ -59,7 +62,10 @@ export class Flood {
     for (const writer of this.writers) this.#scheduleUpdate(writer)
   }
 
-  /** Total bytes received, divided by the bytes of values that were new to their receivers. 0 until a value arrives. */
+  /**
+   * The traffic overhead: total bytes received, divided by the bytes of values that were new to their receivers. It is
+   * 0 until a value arrives.
+   */
   get movedPerNewByte(): number {
     return this.#newBytes === 0 ? 0 : this.#receivedBytes / this.#newBytes
   }

@@ -10,14 +10,20 @@ import type { ProgressLogger } from './scenario.js'
 /** A fault on the links between the degraded ("sick") peer and the healthy peers. */
 export interface GrayFault {
   readonly name: string
-  /** The conditions for traffic to the sick peer. `outbound` applies to traffic from it. */
+  /** The network conditions for traffic to the sick peer. `outbound` applies to traffic from that peer. */
   readonly inbound?: ConditionChanges
   readonly outbound?: ConditionChanges
-  /** Whether the fault affects only the link to the first healthy peer, which makes calls and writes values. */
+  /**
+   * Whether the fault affects only the link between the sick peer and the first healthy peer, which makes calls and
+   * writes values.
+   */
   readonly hitsOneLink?: boolean
 }
 
-/** The duration of a step, in which every caller makes one call without a routing key and one with a new key. */
+/**
+ * The duration of a step. In each step, every caller makes one call without a routing key, and one with a new routing
+ * key.
+ */
 const stepMs = 200
 const maxCallers = 4
 const timeoutMs = 5_000
@@ -32,8 +38,8 @@ const convergenceTimeoutMs = 60_000
 const valueBytes = { least: 1_000, step: 20, count: 21 }
 
 /**
- * Runs one fault on a cluster with one sick peer. All peers serve calls, some healthy peers make calls, and the first
- * healthy peer also writes values.
+ * Measures the effects of one network fault that affects a single ("sick") peer. All peers serve calls, some healthy
+ * peers make calls, and the first healthy peer also writes values.
  */
 export class GrayFailureRun {
   readonly sim: Simulation
@@ -67,7 +73,7 @@ export class GrayFailureRun {
     return rounded(this.sim.now() - this.#startMs)
   }
 
-  /** Forms the cluster, runs it with the fault for `seconds`, and heals it. */
+  /** Forms the cluster, runs it with the fault for `seconds`, and then removes the fault and waits for convergence. */
   async measure(fault: GrayFault, seconds: number): Promise<FaultResults> {
     await this.#waitForConvergence('forming the cluster')
     for (let ms = 0; ms < warmUpMs; ms += stepMs) {
@@ -85,7 +91,7 @@ export class GrayFailureRun {
     }
     this.#endWrite()
     const during = { ...deaths.sickPeerStats(), writeMaxMs: rounded(this.#slowestWriteMs) }
-    // Healing the network any earlier would let the last calls succeed.
+    // Let the last calls settle before removing the fault, because they would otherwise succeed.
     for (let ms = 0; ms <= timeoutMs && this.#pendingCalls > 0; ms += stepMs)
       await this.#step('awaiting the last calls')
     this.sim.heal()
@@ -136,7 +142,8 @@ export class GrayFailureRun {
   }
 
   /**
-   * Only one write is in flight at a time, because several would be batched and sent over TCP, hiding a stuck datagram.
+   * Writes a value on the first healthy peer. Only one write is in flight at a time, because several would be batched
+   * and sent over TCP, which would hide a datagram that can't get through.
    */
   #write(): void {
     const { least, step, count } = valueBytes

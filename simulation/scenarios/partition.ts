@@ -6,7 +6,10 @@ import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
-/** Time limit for both sides to declare each other dead. `convergenceTimeoutMs` applies once the partition heals. */
+/**
+ * Time limit for the two sides of the partition to declare each other dead. `convergenceTimeoutMs` applies once the
+ * partition heals.
+ */
 const detectionTimeoutMs = 30_000
 const convergenceTimeoutMs = 60_000
 

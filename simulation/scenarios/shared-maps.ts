@@ -22,7 +22,7 @@ interface SharedState {
   readonly gossip: Gossip
   readonly stamps: HybridLogicalClock
   readonly table: Table
-  /** The counter's table. Each peer incarnation has its own share, under its own key. */
+  /** The table that stores the counter. Each peer incarnation stores its share under its own key. */
   readonly shares: Table
   readonly tracked: PresenceTracker
   /** The names of all entries that are currently in the presence list. */
@@ -37,8 +37,9 @@ interface SharedState {
  */
 export class SharedMapsLayer {
   /**
-   * `clock` steps skew the map timestamps by days. `jump` steps are disabled because they would also affect incarnation
-   * numbers, and a forgotten peer must come back with a higher one.
+   * The relative frequency of each kind of step. `clock` steps skew only the map timestamps, by days. `jump` steps,
+   * which skew the machine's clock, are disabled because incarnation numbers come from that clock, and a forgotten peer
+   * must come back with a higher number.
    */
   readonly weights = { put: 30, lease: 8, remove: 12, count: 8, track: 14, untrack: 14, clock: 3, jump: 0 }
   readonly #skewMs = new Map<ObservedPeer, number>()
@@ -190,7 +191,7 @@ export class SharedMapsLayer {
         if (differing !== undefined) return [`${key} differs at ${first.name} and ${differing.name}`]
         const stored = this.#getState(first).table.prefix + key
         const copies = up.filter(({ gossip, name }) => gossip.view.get(name, stored, this.#cluster.nowMs) !== undefined)
-        // Logs keep their records if peers on an earlier release may need them.
+        // Map records should be gone from the peers' logs by now, unless a peer on an earlier release may need them.
         const isRight = copies.length === 0 || this.#hadOldRelease
         return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ')}`]
       }),

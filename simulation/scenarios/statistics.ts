@@ -10,7 +10,10 @@ export function rounded(value: number): number {
   return Math.round(value * 1_000) / 1_000
 }
 
-/** Returns the cumulative distribution of the sorted `values` as about `points` points, as fractions of `total`. */
+/**
+ * Returns the cumulative distribution of the sorted `values`, as a curve of about `points` points. Each point is a
+ * value and the number of values up to it, divided by `total`.
+ */
 export function cumulativeCurve(values: ArrayLike<number>, total: number, points = 100): [number, number][] {
   const curve: [number, number][] = [[0, 0]]
   const step = Math.max(1, Math.floor(values.length / points))

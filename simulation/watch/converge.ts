@@ -16,7 +16,10 @@ const states = {
   repaired: { glyph: '◆', tone: 'warn', label: 'by anti-entropy' },
 } satisfies Record<string, CellState>
 
-/** Records all updates in the `converge` scenario, and keeps the slowest one because it best illustrates repairs. */
+/**
+ * Records all updates in the `converge` scenario for an animation, and keeps the slowest one because it best
+ * illustrates anti-entropy.
+ */
 export class ConvergeRecorder implements Recorder {
   readonly title = 'How a value spreads, and how a loss is repaired'
   /** The updates that are still propagating, by key. */
@@ -52,7 +55,10 @@ export class ConvergeRecorder implements Recorder {
   }
 }
 
-/** A heartbeat that tells a peer that the writer's log contains an update that this peer is missing. */
+/**
+ * A heartbeat that reveals a missing update to its receiver, by advertising a newer version of the writer's log than
+ * the receiver has.
+ */
 interface HeartbeatHint {
   readonly heartbeat: TappedMessage
   readonly listedVersion: number
@@ -62,16 +68,16 @@ interface HeartbeatHint {
 /** Describes how anti-entropy delivered the update to one peer. */
 interface Repair {
   readonly peer: number
-  /** The digests and deltas that the peer exchanged with its partner. The last one contains the value. */
+  /** The digests and deltas that the peer exchanged with another peer. The last one contains the value. */
   readonly exchange: readonly TappedMessage[]
   readonly hint: HeartbeatHint | undefined
-  /** The datagrams containing the value that were lost on their way to the peer. */
+  /** The datagrams that carried the value to this peer but were lost. */
   readonly losses: readonly TappedMessage[]
 }
 
 /**
- * Follows one value as it propagates to all peers. Its bytes are random, so messages can be matched by searching for
- * them.
+ * Follows one value as it propagates to all peers. The value consists of random bytes, so any message that contains
+ * those bytes must be carrying it.
  */
 class RecordedUpdate {
   readonly #cue: Cue & { kind: 'set' }
@@ -87,11 +93,11 @@ class RecordedUpdate {
   readonly #lost: TappedMessage[] = []
   readonly #arrived: TappedMessage[] = []
   #broadcastEndMs = 0
-  /** The latest hint for each pair of peers, keyed by `receiver sender`. */
+  /** The latest {@link HeartbeatHint} for each pair of peers, keyed by the string `<receiver> <sender>`. */
   readonly #hints = new Map<string, HeartbeatHint>()
   readonly #repairs: Repair[] = []
   readonly #reachedMs: number[] = []
-  /** The send times of lost messages that would have led to a repair. */
+  /** The send times of lost messages that would have helped anti-entropy deliver the update. */
   readonly #repairLossesMs: number[] = []
 
   constructor(cue: Cue & { kind: 'set' }, number: number) {
@@ -198,8 +204,8 @@ class RecordedUpdate {
   }
 
   /**
-   * Picks the repair to explain, preferring the typical case: datagrams are lost, and after the broadcast a heartbeat
-   * triggers a request.
+   * Picks the anti-entropy exchange that the captions explain. It prefers the typical case, in which datagrams are lost
+   * and, after the broadcast, a heartbeat prompts the peer to request the update.
    */
   #pickRepairToExplain(): Repair | undefined {
     const usual = this.#repairs.filter(({ hint, exchange }) => hint !== undefined && exchange[0]?.kind === 'delta')
@@ -226,7 +232,7 @@ class RecordedUpdate {
       builder.addCaption('copy', `It travels on through ${relays}, by two routes to each peer.`, [], relayed[0].sentMs)
     }
     if (!this.#isBroadcastOver || this.#sent.length === 0) return
-    // A copy that is sent over a connection can arrive seconds late, long after the repairs have started.
+    // A broadcast message that is sent over a connection can arrive seconds late, long after anti-entropy has started.
     const repairsMs = this.#repairs.map(({ hint, exchange }) => (hint?.heartbeat ?? exchange[0])?.sentMs ?? Infinity)
     const atMs = Math.min(this.#broadcastEndMs, ...repairsMs)
     const countOf = (messages: readonly TappedMessage[]): number =>
@@ -282,7 +288,7 @@ class RecordedUpdate {
   }
 }
 
-/** Returns the version that a heartbeat lists for a log, or 0 if the log isn't listed. */
+/** Returns the version of a log that a heartbeat advertises, or 0 if the heartbeat doesn't mention that log. */
 function readAdvertisedVersion(heartbeat: Uint8Array, log: number): number {
   const reader = new Reader(heartbeat)
   readHeader(reader, clusterTag(defaultConfig.cluster))

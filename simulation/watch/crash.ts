@@ -17,7 +17,7 @@ const states = {
 /** How often the observers' phi values are sampled. */
 const sampleIntervalMs = 20
 
-/** The phi value at which the rise becomes visible on a gauge. */
+/** The phi value from which the animation says that phi is rising, because its gauge visibly moves. */
 const risingPhi = 0.6
 
 /** Records the first crash in the `crash` scenario. */
@@ -41,7 +41,7 @@ export class CrashRecorder implements Recorder {
 class RecordedCrash {
   readonly #cue: Cue & { kind: 'crash' }
   readonly #builder: EpisodeBuilder
-  /** The observers, each with the function that records its phi. */
+  /** Maps each of the crashed peer's observers to a function that records the observer's phi value. */
   readonly #observers = new Map<BarePeer, (phi: number) => void>()
   #suspectedMs: number | undefined
 
@@ -145,8 +145,8 @@ class RecordedCrash {
 }
 
 /**
- * Returns the peers that receive the victim's heartbeats, which are its successors on the ring. Peers that only monitor
- * it temporarily are excluded.
+ * Returns the peers that receive the crashing peer's heartbeats, which are its successors on the hash ring. Peers that
+ * only monitor it temporarily are excluded.
  */
 function observersOf(victim: BarePeer, peers: readonly BarePeer[]): BarePeer[] {
   const placeOf = (peer: BarePeer): number => peer.view(peer.name)?.place ?? 0

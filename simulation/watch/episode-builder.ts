@@ -3,7 +3,7 @@ import type { World } from '../world/world.js'
 import type { Arrow, Caption, CellState, StateChange, Episode, Gauge, Tone } from './film.js'
 import type { TappedMessage } from './wiretap.js'
 
-/** Records one episode of a scenario. */
+/** Records one episode of a scenario, such as a single crash or join, so that it can be played as an animation. */
 export interface Recorder {
   /** A heading that says what the episode shows. */
   readonly title: string
@@ -13,7 +13,8 @@ export interface Recorder {
 }
 
 /**
- * Collects the parts of an episode for a recorder. Times passed to its methods are relative to the start of the run.
+ * Collects the state changes, captions, arrows and gauges of an animated episode. Times passed to its methods are
+ * relative to the start of the run.
  */
 export class EpisodeBuilder {
   readonly startMs: number
@@ -68,7 +69,7 @@ export class EpisodeBuilder {
     if (this.addCaption(topic, text, [message.from, message.to], message.sentMs)) this.drawMessage(message, tone, label)
   }
 
-  /** Adds the last caption, after all changes and all other captions. */
+  /** Adds the closing caption, which appears after all state changes and all other captions. */
   conclude(text: string): void {
     const saidMs = Math.max(...[...this.#captions.values()].map(({ atMs }) => atMs))
     const atMs = Math.max(this.#changes.at(-1)?.atMs ?? 0, saidMs)

@@ -4,40 +4,40 @@ import { formatWithUnit } from '../report/labels.js'
 /** The color of a state or a message. */
 export type Tone = 'dim' | 'info' | 'good' | 'warn' | 'bad'
 
-/** The appearance of a peer's cell. Each state has its own glyph, so that color is optional. */
+/** How the animation draws a peer that is in a given state. Each state has its own glyph, so that color is optional. */
 export interface CellState {
   readonly glyph: string
   readonly tone: Tone
   readonly label: string
 }
 
-/** The peer with index `peer` enters a new state. */
+/** Records that the peer with index `peer` entered a new state. */
 export interface StateChange {
   readonly atMs: number
   readonly peer: number
   readonly state: CellState
 }
 
-/** One line that describes what happens from `atMs` onward. `about` lists the peers that it mentions. */
+/** One line of text that describes what happens from `atMs` onward. `about` lists the peers that the text mentions. */
 export interface Caption {
   readonly atMs: number
   readonly text: string
   readonly about: readonly number[]
 }
 
-/** A message between two peers. */
+/** A message between two peers, which the animation draws as an arrow. */
 export interface Arrow {
   readonly from: number
   readonly to: number
   readonly sentMs: number
-  /** Undefined if the message was lost. */
+  /** When the message arrived, or undefined if it was lost. */
   readonly arrivedMs: number | undefined
   readonly tone: Tone
   /** The message's label, if a caption refers to it. */
   readonly label: string | undefined
 }
 
-/** One peer's metric over time. Its bar is full at `max`. */
+/** One peer's metric over time, which the animation draws as a bar. The bar is full at `max`. */
 export interface Gauge {
   readonly peer: number
   readonly label: string
@@ -52,7 +52,7 @@ export interface Episode {
   readonly part: string
   /** The indices of all peers, either in one group or split into the two sides of a partition. */
   readonly groups: readonly (readonly number[])[]
-  /** When the network between the groups heals. */
+  /** When the partition between the groups heals. */
   readonly healedMs?: number | undefined
   /** The possible states, in legend order. */
   readonly states: readonly CellState[]
@@ -64,7 +64,7 @@ export interface Episode {
   readonly gauges: readonly Gauge[]
 }
 
-/** An episode with its headings. */
+/** A recorded episode with its title and subtitle, ready to be played as an animation. */
 export interface Film extends Episode {
   readonly title: string
   /** The run's settings, and which part of it is shown. */

@@ -13,7 +13,7 @@ const states = {
   behind: { glyph: '○', tone: 'info', label: 'lacks keys' },
 } satisfies Record<string, CellState>
 
-/** At most one dropped datagram is drawn per interval. */
+/** The animation draws at most one dropped datagram per interval of this length. */
 const drawIntervalMs = 500
 
 /** What one peer knows about the other side of the partition. */

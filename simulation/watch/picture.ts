@@ -10,7 +10,10 @@ const [centerX, centerY, radius] = [210, 264, 172]
 /** The layout of the caption column. */
 const [timesX, textX, captionsY, lineHeight] = [488, 500, 130, 34]
 
-/** With more peers than this, they fill the circle instead of lining its rim, and most aren't numbered. */
+/**
+ * Up to this many peers are drawn on the circle's rim. Larger clusters fill the circle instead, and most of their peers
+ * aren't numbered.
+ */
 const maxPeersOnRim = 50
 /** If there are more messages than this, an evenly spaced sample is drawn. */
 const maxArrows = 200
@@ -36,7 +39,7 @@ const style = [
 ].join('')
 
 const lineStyle = 'fill="none" stroke-linecap="round" stroke-linejoin="round"'
-/** A path suffix that draws a cross at the end. */
+/** SVG path commands that draw a cross at the end of a path. */
 const cross = 'l-4-4 8 8-4-4 4-4-8 8'
 
 type Point = readonly [x: number, y: number]
@@ -98,13 +101,13 @@ class FilmRenderer {
   }
 
   /**
-   * Swaps the positions of the peers that have labeled arrows, so that they are far apart. Positions have no other
-   * meaning.
+   * Moves the peers at the ends of labeled arrows far apart, by swapping their positions with other peers. This is safe
+   * because positions have no meaning.
    */
   #spreadLabeledPeers(): void {
     const places = this.#positions
     const named = this.#film.arrows.filter(({ label }) => label !== undefined)
-    // Place the two peers in the last exchange first, because they need the most room.
+    // Place the two peers of the last labeled arrow first, because the arrows between them need the most room.
     const [first, ...others] = new Set(named.toReversed().flatMap(({ from, to }) => [to, from]))
     const settled = first === undefined ? [] : [places[first] as Point]
     for (const peer of others) {
@@ -180,8 +183,8 @@ class FilmRenderer {
   }
 
   /**
-   * Returns an arrow's endpoints. A lost datagram ends at the partition if there is one, or otherwise short of its
-   * receiver.
+   * Returns an arrow's endpoints. The arrow for a lost datagram ends at the partition line if there is one, or
+   * otherwise before it reaches its receiver.
    */
   #endpoints({ from, to, arrivedMs }: Arrow): [Point, Point] {
     const [start, target] = [this.#positions[from] as Point, this.#positions[to] as Point]
@@ -197,7 +200,9 @@ class FilmRenderer {
     return `<path d="${path}" stroke="${colors[tone]}"${animation}/>`
   }
 
-  /** Draws one element for each state that a peer enters, which is shown until its next state. */
+  /**
+   * Draws one SVG element for each state that a peer enters. Each element is shown until the peer's next state change.
+   */
   #drawPeers(): string[] {
     const { changes, initial, states } = this.#film
     const spans = this.#positions.map(() => [{ state: initial, fromMs: 0 }])
@@ -212,7 +217,10 @@ class FilmRenderer {
     })
   }
 
-  /** Draws all peers' numbers if they are on the rim, or otherwise only those that the captions mention. */
+  /**
+   * Labels peers with their indices. In a cluster that is too large to fit on the rim, only the peers that the captions
+   * mention are labeled.
+   */
   #drawPeerNumbers(): string[] {
     const isOnRim = this.#positions.length <= maxPeersOnRim
     const named = new Set(this.#film.captions.flatMap(({ about }) => about))
@@ -288,7 +296,10 @@ class FilmRenderer {
   }
 }
 
-/** Spaces the peers evenly around the rim, clockwise from the top or, if there are too many, in a sunflower spiral. */
+/**
+ * Returns evenly spaced positions for the peers. They run clockwise around the circle's rim from the top, or fill the
+ * circle in a sunflower spiral if there are too many.
+ */
 function layoutPeers(peers: number): Point[] {
   return Array.from({ length: peers }, (_, i) => {
     const angle = peers <= maxPeersOnRim ? (2 * Math.PI * (i + 0.25)) / peers : i * Math.PI * (3 - Math.sqrt(5))

@@ -3,7 +3,10 @@ import type { Film } from './film.js'
 /** The playback duration of every animation, in real time. */
 export const playbackMs = 20_000
 
-/** The busiest caption and the last caption are shown longer than a caption without events, by this fraction. */
+/**
+ * The caption with the most events is shown longer than a caption without events, by this fraction. The last caption
+ * gets the same extra time.
+ */
 const busyCaptionBonus = 0.6
 
 /**

@@ -16,8 +16,8 @@ const recorders: Readonly<Record<string, new () => Recorder>> = {
 }
 
 /**
- * Records an animation of one run. Playback waits until the run has finished, because its speed depends on later
- * events.
+ * Records an animation of one run. It can only be played after the run has finished, because the playback speed at each
+ * moment depends on later events.
  */
 export class Recording {
   readonly #recorder: Recorder
@@ -31,7 +31,7 @@ export class Recording {
     this.#recorder = new Found()
   }
 
-  /** Receives the run's cues. */
+  /** Pass this to the scenario, which calls it before each action. */
   readonly onCue: CueListener = (cue) => this.#recorder.cue(cue)
 
   /** Returns the animation. Call this after the run has finished. */

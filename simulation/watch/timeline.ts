@@ -18,7 +18,8 @@ export class Timeline {
   readonly #classNames = new Map<string, string>()
 
   /**
-   * Shows an element from `fromMs` until `untilMs`, or until the end. Returns undefined if that is too brief to see.
+   * Returns the attributes that show an element from `fromMs` until `untilMs`, or until the end. Returns undefined if
+   * that interval is too brief to see.
    */
   showBetween(fromMs: number, untilMs?: number): string | undefined {
     const [from, until] = [toLoopPercent(fromMs), untilMs === undefined ? undefined : toLoopPercent(untilMs)]
@@ -29,11 +30,15 @@ export class Timeline {
     return ` opacity="0" class="s ${this.#getClassName(`${frames}${until}%{opacity:0}`)}"`
   }
 
-  /** Draws a path progressively from `fromMs` to `untilMs`. It then fades, unless `stays` is true. */
+  /**
+   * Returns the attributes that draw a path progressively from `fromMs` to `untilMs`. The path then fades, unless
+   * `stays` is true.
+   */
   drawBetween(fromMs: number, untilMs: number, stays: boolean): string {
     const from = toLoopPercent(fromMs)
     const until = Math.max(toLoopPercent(untilMs), toLoopPercent(fromMs + 200))
-    // The dash gap is longer than the path, because otherwise a round cap would appear as a dot at its end.
+    // The gap in the dash pattern is longer than the path, because a round line cap would otherwise appear as a dot at
+    // the end of the path.
     const frames = `0%,${from}%{stroke-dashoffset:1.1;opacity:1}${until}%`
     const end = stays
       ? '{stroke-dashoffset:0}'

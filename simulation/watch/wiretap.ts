@@ -10,7 +10,7 @@ export interface TappedMessage {
   readonly to: number
   readonly bytes: Uint8Array
   readonly sentMs: number
-  /** Undefined if the message hasn't arrived. */
+  /** When the message arrived, or undefined if it hasn't. */
   readonly arrivedMs: number | undefined
   /** The digest or delta that this message responds to. */
   readonly inResponseTo: TappedMessage | undefined
@@ -23,13 +23,17 @@ export interface WiretapListener {
   lost?(message: TappedMessage): void
   /** Called when a message arrives, before its receiver reads it. */
   delivered?(message: TappedMessage): void
-  /** Called for each notice. `carrier` is the message that caused it, or undefined if a timer did. */
+  /**
+   * Called for each protocol notice, such as `set` or `peer:stop`. `carrier` is the message that caused the notice, or
+   * undefined if a timer caused it.
+   */
   noticed(peer: SimulatedPeer, notice: Notice, carrier: TappedMessage | undefined): void
 }
 
 /**
- * Observes a world from the outside, and links effects to their causes. A peer handles a message within one step of
- * virtual time, so everything that it sends and reports in that step was caused by that message.
+ * Observes a simulation's messages and notices, and links each one to the message that caused it. A peer handles a
+ * message within a single simulation step, so everything that it sends or reports in that step was caused by that
+ * message.
  */
 export class Wiretap implements WorldObserver {
   readonly #world: World

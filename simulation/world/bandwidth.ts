@@ -17,7 +17,10 @@ const maxDatagramQueueUs = 50_000
  */
 export class Bottleneck {
   readonly #usPerByte: number
-  /** When all queued datagrams will have been transmitted. `#untilUs` is the same for all packets, including TCP. */
+  /**
+   * When all queued datagrams will have been transmitted. `#untilUs` is when all queued packets will have been
+   * transmitted, including TCP segments.
+   */
   #datagramsUntilUs = 0
   #untilUs = 0
 

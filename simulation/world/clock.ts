@@ -17,8 +17,8 @@ export interface ClockOwner {
 }
 
 /**
- * A machine's clock, valid from one boot until the next crash. After that, its timers don't fire and new ones are
- * ignored. `wall` includes the machine's clock skew, whereas `now` is the same on all machines.
+ * A machine's clock, which is valid from one boot until the next crash. After the crash, its timers don't fire and new
+ * timers are ignored. `wall()` includes the machine's clock skew, whereas `now()` is the same on all machines.
  */
 export class VirtualClock implements Clock {
   readonly #machine: ClockOwner
@@ -58,8 +58,8 @@ export class VirtualClock implements Clock {
   }
 
   after(ms: number, run: () => void): () => void {
-    // Wait at least a microsecond, or a timer that reschedules itself with no delay would keep virtual time from
-    // advancing.
+    // Wait at least a microsecond, because a timer that keeps rescheduling itself with no delay would otherwise stop
+    // virtual time from advancing.
     return this.#schedule(Math.max(1, Math.min(ms, maxDelayMs) * 1_000), 'timer', run)
   }
 

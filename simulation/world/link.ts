@@ -10,9 +10,12 @@ import { segmentBytes } from './send-queue.js'
 export interface LinkOwner extends Socket {
   readonly machine: Machine
   readonly isClosed: boolean
-  /** Undefined for a raw socket, which can connect to any cluster. */
+  /**
+   * The name of the cluster that the transport belongs to. It is undefined for a raw socket, which can connect to any
+   * cluster.
+   */
   readonly cluster: string | undefined
-  /** Checks the other end's handshake. If it belongs to a different cluster, reports a rejection and returns false. */
+  /** Returns whether the other end belongs to the same cluster, and reports a rejection if it doesn't. */
   checkCluster(other: LinkOwner): boolean
   accept(dialler: Link): Link
   opened(link: Link): void
@@ -22,8 +25,8 @@ export interface LinkOwner extends Socket {
 }
 
 /**
- * The initial delay before an unacknowledged connection attempt is retried. It doubles each time, until
- * `dialTimeoutMs`.
+ * The delay before a connection attempt that got no response is retried. It doubles with each retry, until the
+ * connection times out after `dialTimeoutMs`.
  */
 export const dialRetryMs = 1_000
 export const dialTimeoutMs = 3_000
@@ -38,13 +41,14 @@ const stallTimeoutMs = 10_000
 const maxQueuedBytes = 32 << 20
 
 /**
- * Returns the combined size of both kernels' send and receive buffers. Only bytes beyond that are queued in the
- * process.
+ * Returns the combined size of the kernel's socket buffers at both ends of a connection. Bytes are only queued in the
+ * process once these buffers are full.
  */
 export const kernelBufferBytes = (highWaterMarkBytes = thresholds.highWaterMarkBytes): number => 4 * highWaterMarkBytes
 
 /**
- * Once a link's backlog has reached the high-water mark, it reports `drained` when it falls below the low-water mark.
+ * After a link's backlog reaches the high-water mark, the link calls its owner's `drained` method once the backlog
+ * falls below the low-water mark.
  */
 const highWaterBytes = (): number => thresholds.highWaterMarkBytes / 2
 const lowWaterBytes = (): number => thresholds.highWaterMarkBytes / 8
@@ -61,7 +65,8 @@ export class Link {
   #state: 'dialling' | 'up' | 'down' = 'dialling'
   #remote: Link | undefined
   /**
-   * Created when a frame first encounters a bandwidth limit. All later frames go through it too, to keep them ordered.
+   * Applies bandwidth limits to outgoing frames. It is created when the link is first throttled, and all later frames
+   * go through it so that they stay in order.
    */
   #pacer: Pacer | undefined
   /** Frames that haven't been sent yet. */
@@ -95,7 +100,8 @@ export class Link {
   }
 
   /**
-   * Bytes queued in the process because the kernel buffers are full. On a throttled link, the kernel accepts far fewer.
+   * The number of bytes that are queued in the process because the kernel's buffers are full. On a throttled link,
+   * those buffers hold far less.
    */
   get backlogBytes(): number {
     return Math.max(
@@ -134,7 +140,8 @@ export class Link {
   }
 
   /**
-   * Resumes a stalled stream at its next retransmission, which is later the longer the stall has lasted (TCP backoff).
+   * Reacts to a change in network conditions. If a stalled stream can continue, it resumes at its next retransmission,
+   * which takes longer the longer it has been stalled (TCP backoff).
    */
   networkChanged(): void {
     this.#pacer?.networkChanged()
@@ -192,7 +199,7 @@ export class Link {
     }
     time.after(Math.min(retryMs * 1_000, leftUs), this.#createInputEvent(this.owner, retry))
     if (to === undefined || !this.#isPathOpen() || this.#network.chance(this.#network.conditions(from, to).loss)) return
-    // This covers the TCP handshake and the protocol's first message.
+    // The travel time covers the TCP handshake and the protocol's first message.
     const travelUs = this.#travelUs(from, to, 0) + this.#travelUs(to, from, 0) + this.#travelUs(from, to, 100)
     const syn: ScheduledEvent = {
       run: () => {
@@ -328,8 +335,8 @@ export class Link {
   }
 
   /**
-   * Creates an I/O event for `owner`'s process. It is deferred while the event loop is stalled, and discarded after a
-   * crash.
+   * Creates an I/O event for the process that owns `owner`. The event is deferred while that process's event loop is
+   * stalled, and is discarded after a crash.
    */
   #createInputEvent(owner: LinkOwner, run: () => void): ScheduledEvent {
     const event: ScheduledEvent = {

@@ -55,7 +55,10 @@ export class Machine {
   group = 0
   /** The offset of the machine's wall clock from the correct time, in milliseconds. */
   clockSkewMs = 0
-  /** Incremented on every boot and crash. Timers and sockets from an earlier epoch have no effect. */
+  /**
+   * Identifies the machine's current process. It is incremented on every boot and crash, and timers and sockets from an
+   * earlier epoch have no effect.
+   */
   epoch = 0
   /** The transport that listens on the machine's port. If undefined, connections are refused. */
   socket: Socket | undefined
@@ -66,17 +69,24 @@ export class Machine {
   receiving: Bottleneck | undefined
   /** Counts of the messages that this machine has sent. */
   readonly sent: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
-  /** Called before any code runs on this machine. The simulation then lets promises settle. */
+  /**
+   * Called before any code runs on this machine, so that the simulation knows to run pending promise callbacks
+   * afterward.
+   */
   beforeRun: () => void = noop
   /**
-   * One callback for each operation that the application is waiting for, such as `stop()`. Calling it ends that wait.
+   * One callback for each pending operation that the application is awaiting, such as `stop()`. Calling it resolves
+   * that operation's promise.
    */
   readonly awaited = new Set<() => void>()
   /** Called when a callback is added to `awaited`. */
   onAwaited: () => void = noop
   /** Functions that are called once, when the machine's process is killed. */
   readonly onCrash: (() => void)[] = []
-  /** A disk that replaces the machine's own, and that other machines can also use. A crash doesn't damage it. */
+  /**
+   * If set, this disk is used instead of the machine's own. Several machines can share it, and their crashes don't
+   * damage it.
+   */
   sharedDisk: Disk | undefined
   readonly #seed: number
   #disk: Disk | undefined
@@ -142,8 +152,8 @@ export class Machine {
   }
 
   /**
-   * If the event loop is stalled, defers the event until the stall ends and returns true. Otherwise, the caller can run
-   * it.
+   * If the event loop is stalled, defers the event until the stall ends and returns true. Otherwise returns false, and
+   * the caller should run the event now.
    */
   defers(phase: Phase, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false

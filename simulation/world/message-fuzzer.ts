@@ -21,8 +21,8 @@ interface RecordedMessage {
 }
 
 /**
- * Sends invalid messages to peers from its own machine: random bytes, and recorded messages that are truncated,
- * corrupted, replayed or retagged for another cluster. None of them may affect a peer.
+ * Sends invalid messages to peers from a separate machine. It sends random bytes, and captured messages that it
+ * truncates, corrupts, replays or tags for another cluster. Peers must not be affected by any of them.
  */
 export class MessageFuzzer {
   readonly #world: World
@@ -63,7 +63,7 @@ export class MessageFuzzer {
     if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.replayedAtMs = this.#world.time.nowMs
     if (mutation === 'replay') return this.#send(peer, recorded)
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
-    // Frames have no checksum, so a peer can't detect the remaining two mutations in them.
+    // Frames have no checksum, so a peer couldn't detect the `flip` and `foreign` mutations in them.
     if (via === 'stream') return
     this.#send(peer, { via, bytes: mutation === 'flip' ? this.#corruptOneByte(bytes) : withForeignClusterTag(bytes) })
   }

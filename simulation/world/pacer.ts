@@ -13,7 +13,7 @@ interface Segment {
   readonly receiving: Bottleneck | undefined
 }
 
-/** The connection that a {@link Pacer} feeds. */
+/** The connection that a {@link Pacer} passes its frames to. */
 interface PacedLink {
   /** Whether earlier frames are still waiting for the connection to open, or for a retransmission. */
   isBlocked(): boolean

@@ -10,7 +10,8 @@ const alignedChunkBytes = Math.ceil(maxChunkBytes / segmentBytes) * segmentBytes
 const maxBatchBytes = 256 << 10
 
 /**
- * Linux sizes a send buffer based on the congestion window. At 2 Mbit/s with a 100 ms queue, it holds about one chunk.
+ * The size of the kernel's send buffer. Linux bases it on the congestion window, so at 2 Mbit/s with a 100 ms queue it
+ * holds about one chunk.
  */
 const sendBufferBytes = alignedChunkBytes
 

@@ -16,7 +16,7 @@ import type { ScheduledEvent } from './queue.js'
 const initialRedialMs = 100
 const maxRedialMs = 5_000
 
-/** How long a DNS lookup takes, or a connection attempt to a hostname that fails immediately. */
+/** How long a DNS lookup takes. A connection attempt to a hostname takes as long if it fails immediately. */
 const localResponseUs = 500
 
 /** A peer's sockets on the virtual network, which are valid until its machine crashes. */
@@ -26,9 +26,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   readonly #network: Network
   readonly #epoch: number
   readonly #links = new Map<string, Link>()
-  /**
-   * Maps a hostname to the link that connecting to it produced. The link is reused for that name until it goes down.
-   */
+  /** The link that was opened for each hostname address. The link is reused for that hostname until it goes down. */
   readonly #linksByHostname = new Map<string, Link>()
   #persistentPeers = new Set<string>()
   readonly #redialMs = new Map<string, number>()
@@ -57,7 +55,10 @@ export class VirtualTransport implements Transport, LinkOwner {
     return this.openNow(options, handlers)
   }
 
-  /** Like {@link open}, but synchronous, because bare peers don't use promises. */
+  /**
+   * Like {@link open}, but synchronous, because a `BarePeer` (which runs only the gossip protocol) doesn't use
+   * promises.
+   */
   openNow(
     options: Pick<OpenOptions, 'maxDatagramBytes' | 'maxFrameBytes'> & { readonly cluster?: string },
     handlers: TransportHandlers,
@@ -235,8 +236,9 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /**
-   * Connects to a peer or a hostname. Like real sockets, it uses a random one of the hostname's addresses that accepts
-   * the connection. Returns undefined if all of them refuse, or if the chosen address is this peer's own.
+   * Connects to a peer's address or to a hostname. For a hostname, it picks at random among the addresses that accept
+   * connections, as the real transport does. Returns undefined if all of them refuse, or if the chosen address is this
+   * peer's own.
    */
   #dialAddress(address: string): Link | undefined {
     const network = this.#network
@@ -248,7 +250,8 @@ export class VirtualTransport implements Transport, LinkOwner {
     )
     const accepting = reachable.filter(({ socket }) => socket !== undefined)
     const to = accepting[Math.floor(network.unit() * accepting.length)]
-    // No machine has the hostname as its address, so this attempt times out.
+    // Some of the addresses don't respond, so simulate a timeout by dialing the hostname itself, which matches no
+    // machine.
     if (to === undefined && reachable.length < machines.length) return this.#dial(address)
     if (to === undefined || to === from) {
       this.#scheduleInput(() => this.#handlers?.linkDown(address, to === from ? 'unreachable' : 'refused'))

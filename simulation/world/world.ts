@@ -10,7 +10,8 @@ import { Trace } from '../report/trace.js'
 import { getTrafficClass, countMessage, createTrafficCounters, type Count, type TrafficClass } from './traffic.js'
 
 /**
- * Number of events between calls to {@link World.onProgress}, which corresponds to one or more seconds of real time.
+ * Number of simulation events between calls to {@link World.onProgress}. They take from one to several seconds of real
+ * time.
  */
 const stepsPerProgressReport = 10_000
 
@@ -23,8 +24,8 @@ export interface WorldOptions {
   /** The interval between runs of the expensive checks, in milliseconds. Defaults to 1,000. */
   readonly sweepMs?: number
   /**
-   * The checks only inspect the view of every nth peer, because their memory usage grows with the number of observed
-   * pairs. Defaults to 1, which inspects all peers.
+   * The checks inspect the state of only every nth peer, because their memory usage grows with the number of (observer,
+   * peer) pairs. Defaults to 1, which inspects all peers.
    */
   readonly watchEvery?: number
 }
@@ -44,8 +45,8 @@ export interface WorldObserver {
 }
 
 /**
- * Everything that a run needs apart from the peers: time, the network, machines and checks. All random numbers come
- * from one seed, and the trace covers every message and notice.
+ * Everything that a run needs apart from the peers: time, the network, machines and invariant checks. All random
+ * numbers come from one seed, and `trace` hashes every message and protocol notice.
  */
 export class World implements TrafficListener {
   readonly time = new VirtualTime()
@@ -92,8 +93,8 @@ export class World implements TrafficListener {
   }
 
   /**
-   * Advances time by `ms`. This only works for bare peers, because full peers use promises, which need a chance to
-   * settle between calls to {@link VirtualTime.step}.
+   * Advances time synchronously by `ms`. This only works for {@link BarePeer}s, because a {@link FullPeer} uses
+   * promises, which need a chance to settle between calls to {@link VirtualTime.step}.
    */
   run(ms: number): void {
     const untilUs = this.time.nowUs + Math.round(ms * 1_000)

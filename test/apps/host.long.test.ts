@@ -175,7 +175,7 @@ t.test('ignores an invalid desired state', async (t) => {
   ]
   for (const [key, value] of nonsense) {
     a.peer.set(key, value)
-    a.host.run('zoo/other') // Triggers a re-read.
+    a.host.run('zoo/other') // Makes the host re-read its keys.
     t.strictSame(
       a.host.apps().map(({ name }) => name),
       ['zoo/other'],
@@ -292,7 +292,7 @@ const patient = `process.on('message', (name) => {
   look()
 })`
 
-/** Resolves when the app has started the given task. */
+/** Resolves when the app has started the task `name`. */
 const begins = ({ host }: Hosted, name: string): Promise<void> =>
   new Promise((resolve) => {
     host.on('output', (_, line) => line === `begins ${name}` && resolve())

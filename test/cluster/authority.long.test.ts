@@ -19,7 +19,10 @@ function rotation(): Record<'old' | 'trusting' | 'switched' | 'next', IssuedCert
   return { old, trusting: { ...old, ca }, switched: { ...next, ca }, next }
 }
 
-/** Starts a peer as if it had been running for `days`. */
+/**
+ * Starts a peer with its clock set back by `days` days during startup, so that it appears to have been running that
+ * long.
+ */
 async function start(
   t: Test,
   tls: IssuedCertificate,
@@ -38,7 +41,7 @@ async function start(
 
 let writes = 0
 
-/** Has every peer write a new value, and waits until all peers have received all of them. */
+/** Makes every peer write a new value, and waits until each peer has received all the values. */
 async function allConverse(...peers: Telepathine[]): Promise<void> {
   const value = ++writes
   for (const peer of peers) peer.set('fresh', value)

@@ -7,7 +7,10 @@ import { freePorts, Script, scriptFile, entryPointUrl } from '../fixtures/script
 import { until } from '../fixtures/until.js'
 
 const chat = readFileSync(join(import.meta.dirname, 'fixtures/chat.js'), 'utf8')
-/** Maps lines of the chat program to the replacements that turn its processes into a cluster. */
+/**
+ * The edits that turn the chat program's processes into a cluster. Each key is an original line, and its value is the
+ * replacement.
+ */
 const moved: Readonly<Record<string, string>> = {
   "import { Server } from 'socket.io'": `import { Server } from 'socket.io'
 import { Telepathine } from 'telepathine'
@@ -33,8 +36,8 @@ async function openChats(t: Test, code: string): Promise<[Page, Page]> {
     const page = await browser.newPage()
     t.teardown(() => page.close())
     const url = `http://127.0.0.1:${port}/`
-    // Poll with `fetch` rather than the browser. After a refused navigation, each new navigation is interrupted by the
-    // previous one.
+    // Poll with `fetch` rather than with the browser, because after a refused connection the browser's failed
+    // navigation would interrupt the next one.
     await until(() => {
       if (script.child.exitCode !== null) throw new Error(script.stderr)
       return fetch(url, { method: 'HEAD' }).then(

@@ -14,7 +14,11 @@ const newcomer = await GuideRunner.create(t)
 await newcomer.bring('examples')
 for (const name of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(name)
 
-/** @param url the database URL, or an empty string to use a file queue */
+/**
+ * Runs a rolling deploy of the notes example, and checks in a browser that its state survives.
+ *
+ * @param url the database URL, or an empty string to use a file queue
+ */
 async function deploy(t: Test, url: string): Promise<void> {
   const first = await freePorts(2)
   const all: RunningCommand[] = []

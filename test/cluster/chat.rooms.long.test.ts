@@ -31,7 +31,10 @@ async function enter(port: number, room = 'tea'): Promise<Page> {
   return page
 }
 
-/** Waits until the page shows a room host whose PID isn't `old`, and returns that host. */
+/**
+ * Waits until the page shows that its room is hosted by a process whose PID isn't `old`. Returns the port and PID of
+ * that process.
+ */
 async function hostOn(page: Page, old = 0): Promise<{ port: number; pid: number }> {
   const status = page.getByRole('status').filter({ hasText: new RegExp(`kill -9 (?!${old}$)`) })
   const [, port, pid] = /:(\d+)\..* (\d+)$/.exec(await status.innerText())!

@@ -23,7 +23,7 @@ t.test('restarts trigger a size warning well before the limit, and collapsing th
   }
   t.equal(runs, 15, 'the limit allows about 66')
   t.match(disks.warnings, [/counter shares use about \d+ of the 65536 bytes .*collapse the counters/])
-  // The script must also work once the limit is exceeded.
+  // Exceed the `maxSharedBytes` limit, because the script must also work on data that is over the limit.
   await disks.run((peer) => {
     peer.map('large').set('key', 'x'.repeat(1 << 16))
     peer.map('m').set('expiring', 1, Date.now() + hour)

@@ -12,7 +12,7 @@ t.setTimeout(fileTimeoutMs)
 
 const text = logText(1 << 20)
 
-// The first release is the only one that rejects a hello with additional bytes.
+// Always include the first release, because it is the only one that rejects a hello message with additional bytes.
 for (const release of new Set([firstRelease, ...mixedClusterReleases])) {
   t.test(`current peers use compression with each other, but not with ${release.version}`, async (t) => {
     const entry = pathToFileURL(join(await releasedPackage(release.commit), 'dist/lib/index.js'))

@@ -23,7 +23,10 @@ function create(t: Test, seeds: string[], options: TelepathineOptions): Telepath
   return peer
 }
 
-/** Joins a peer that has its own keys to a source that holds a map. Resolves when each has the other's data. */
+/**
+ * Starts a peer that holds a shared map, then a second peer with its own keys that joins the first. Resolves when each
+ * has the other's data.
+ */
 async function sync(t: Test, sourceOptions: TelepathineOptions, joinerOptions: TelepathineOptions) {
   const source = await create(t, [], sourceOptions).start().joined()
   const joiner = create(t, [source.name], joinerOptions)
@@ -63,7 +66,7 @@ for (const [name, sourceOptions, joinerOptions] of [
 }
 
 t.test("compression does not increase the batch size that a map's listeners see", async (t) => {
-  // After a stall, which a loaded machine can cause, a peer reads all waiting input without pausing.
+  // Disable stall recovery. A busy machine can cause a stall, after which a peer reads all waiting input in one batch.
   const recovery = stub(StallDetector.prototype, 'recovery').returns(undefined)
   t.teardown(() => recovery.restore())
   const source = await create(t, [], {}).start().joined()
@@ -80,7 +83,8 @@ t.test('broadcasts and calls stay uncompressed', async (t) => {
   new Dispatcher(b).serve('echo', (text) => text)
   const caller = new Dispatcher(a)
   await caller.waitFor('echo')
-  // A repair can deliver the same write compressed, so the metrics can't tell how the broadcast was sent.
+  // Spy on the transport, because anti-entropy can deliver the same write compressed, so the metrics can't show how the
+  // broadcast was sent.
   const sendFrame = spy(SocketTransport.prototype, 'sendFrame')
   t.teardown(() => sendFrame.restore())
   const text = logText(30_000)

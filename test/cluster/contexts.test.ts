@@ -33,7 +33,7 @@ class Sightings {
     }
   }
 
-  /** Resolves when the signal aborts. */
+  /** Resolves when the signal aborts, and records a leak if the abort listener runs with a store set. */
   aborted(name: string, signal: AbortSignal): Promise<void> {
     const see = this.of(name)
     return new Promise((resolve) => signal.addEventListener('abort', () => resolve(see())))

@@ -43,7 +43,10 @@ interface Plan {
   readonly sharesPerRestart: number
 }
 
-/** Replaces the pods one at a time while a peer running `release` stays up, and checks the share counts and totals. */
+/**
+ * Replaces the current-version peers (pods) one at a time while a peer running `release` stays up. Checks the counter
+ * totals and the number of shares.
+ */
 async function restartUnderTraffic(t: Test, release: PublishedRelease, plan: Plan): Promise<void> {
   const { counterHandoff, restarts, sharesPerRestart } = plan
   const hasCounters = release !== firstRelease

@@ -10,8 +10,8 @@ const sharesOf = (peer: Telepathine) => getPeerPort(peer).getInstance(SharedRegi
 const totalOf = (peer: Telepathine) => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0)
 
 /**
- * A lower bound on process startup time. It is long enough for the peer that inherits a writer ID to advertise it to
- * the cluster.
+ * The minimum time that a process takes to start. When a peer stops, another peer inherits the writer ID that
+ * identifies its counter shares. This delay is long enough for that peer to advertise the ID to the cluster.
  */
 const processStartMs = 40
 
@@ -41,7 +41,7 @@ class Deployment {
       }
       void pod.joined().then(() => {
         viewAll()
-        // A timer continues after a restart, even before the peer has joined again.
+        // Start the timer only once, because it keeps firing after a restart, even before the peer has rejoined.
         if (!this.#timed.has(pod)) pod.every(7, () => this.pods.includes(pod) && viewAll())
         this.#timed.add(pod)
         this.pods.push(pod)
@@ -129,7 +129,8 @@ t.test('an increment between start() and the end of the previous shutdown is cou
   pod.counter('views').add(100)
   await sim.run(100)
   sim.network.set({ latencyMs: [10, 10] })
-  // The inheriting peer uses the inherited ID before it can receive the next increment.
+  // Make the peer that inherits the counter share increment it immediately, before the restarted peer's next increment
+  // can arrive.
   const { writerIds } = getPeerPort(heir).getInstance(SharedRegistry)!.tables.peer.gossip
   const inherit = writerIds.addSpares.bind(writerIds)
   writerIds.addSpares = (ids) => {
@@ -137,7 +138,8 @@ t.test('an increment between start() and the end of the previous shutdown is cou
     heir.after(0, () => heir.counter('views').add(1))
   }
   void pod.stop()
-  // By now the inheriting peer has confirmed the tables, but its claim is still in flight.
+  // By now the inheriting peer has confirmed that it has the latest shared data, but its message that claims the share
+  // is still in flight.
   await sim.run(35)
   t.equal(writerIds.spareCount, 0)
   pod.start().counter('views').add(10)

@@ -13,7 +13,7 @@ import { childEnv, freePorts } from '../fixtures/script.js'
 t.jobs = 2
 t.setTimeout(fileTimeoutMs)
 
-/** Sends SIGTERM as soon as the program yields for the first time. */
+/** Code to prepend to a program so that it sends itself SIGTERM as soon as it first yields. */
 const earlySignal = "queueMicrotask(() => process.kill(process.pid, 'SIGTERM'))\n"
 
 /** The programs from the guides that are meant to be deployed in containers. */

@@ -25,7 +25,7 @@ interface Health {
   readonly lastRejection?: RejectedMessage
   /** The `up` and `down` events of each connection, by peer. */
   readonly linkEvents: Readonly<Record<string, readonly string[]>>
-  /** The number of keys that other peers have set. */
+  /** The number of `set` events that the peer has emitted for other peers' keys. */
   readonly updates: number
   readonly live: readonly string[]
 }
@@ -41,7 +41,7 @@ async function victimOf(t: Test, key: string, ...seeds: string[]) {
   return { script, health, port: Number(health().name.split(':')[1]) }
 }
 
-/** Records the datagrams and TCP chunks that a legitimate peer sends to the victim. */
+/** Records the datagrams and TCP chunks that a legitimate peer sends to the peer under attack. */
 async function recordedTalk(t: Test, port: number, options: TelepathineOptions): Promise<Relay> {
   const relay = await Relay.open(t)
   relay.target = port
@@ -161,7 +161,10 @@ for (const [title, key] of [
   })
 }
 
-/** Streams that end in an invalid compressed chunk, each with the cause and reason that the peer must report. */
+/**
+ * Returns byte streams that end in an invalid compressed chunk, each with the rejection `kind` and `reason` that the
+ * peer must report.
+ */
 function invalidCompression(name: string): [title: string, stream: Uint8Array[], kind: string, reason: RegExp][] {
   const negotiated = encodeHello({ ...hello, name, compress: true })
   const declined = encodeHello({ ...hello, name, compress: false })
@@ -195,7 +198,7 @@ t.test('an invalid compressed chunk closes only its own connection, and its caus
   for (const [title, stream, kind, reason] of invalidCompression(`127.0.0.1:${await freePorts(1)}`)) {
     await t.test(title, async (t) => {
       const { rejections } = health()
-      // Our side stays open, so only the peer can close the connection.
+      // Keep the test's end of the socket open, so that only the peer can close the connection.
       const socket = open(t, port)
       socket.write(Buffer.concat(stream))
       await until(() => socket.destroyed)

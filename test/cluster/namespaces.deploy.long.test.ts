@@ -18,7 +18,7 @@ const env = { SEEDS: `${service}:9000`, NETWORK_KEY: 'the key of this test', HTT
 
 const folder = t.testdir()
 const code = readPage('docs/machines.md').blocks.find((block) => block.code.startsWith('// server.js'))?.code ?? ''
-// The test expects an empty stderr, and a logger would also report the stalls of a busy machine.
+// Remove the logger, because the test expects an empty stderr and a logger would report stalls on a busy machine.
 const quiet = code.replace('logger: console,', '')
 writeFileSync(
   join(folder, 'server.js'),
@@ -28,8 +28,9 @@ const server = await bundle(join(folder, 'server.js'), join(folder, 'server.mjs'
 const platformProgram = await bundle('test/cluster/fixtures/platform.ts', join(folder, 'platform.mjs'))
 
 /**
- * Creates `count` hosts whose first interface is a bridge, and one more host for the platform. Skips the test and
- * returns undefined if network namespaces are unavailable.
+ * Creates `count` hosts whose first network interface is an unconnected bridge, and one more host that acts as the
+ * hosting platform (DNS server and HTTP client). Skips the test and returns undefined if network namespaces are
+ * unavailable.
  */
 async function deployment(t: Test, count: number, family: 4 | 6) {
   const nameServerHost = count + 1
@@ -68,7 +69,7 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
     start: (host: number): Script => hosts.runWith(env, host, server),
     answers: (host: number, path: string, status: number): Promise<void> =>
       until(async () => (await ask(host, path)).status === status),
-    /** Waits until each of these hosts sees exactly this set of hosts as alive. */
+    /** Waits until each of the given hosts sees exactly the given hosts as alive. */
     async unite(numbers: readonly number[]): Promise<void> {
       const names = numbers.map(nameOf).sort().join()
       for (const host of numbers) await until(async () => (await peersOf(host, 'alive')).join() === names)

@@ -17,7 +17,7 @@ const quietWriter = await bundle('test/cluster/fixtures/quiet-writer.ts', join(f
 
 /**
  * Creates hosts with a firewall between them. Skips the test and returns undefined if this machine doesn't support
- * that.
+ * network namespaces or nftables.
  */
 function behindFirewall(t: Test, count: number, layout: Layout = {}): Hosts | undefined {
   const hosts = Hosts.open(t, count, layout)
@@ -52,7 +52,7 @@ t.test('a worker that can send but not receive is dropped once, and rejoins when
   const answeredBy = (names: string[]) => (round: Round) => round.outcomes.join() === names.join()
   const untilAllAnswer = (): Promise<Round[]> =>
     Promise.all([...healthy, deaf].map((worker) => nextRound(worker, answeredBy([...healthyNames, deafName]))))
-  // The first three changes are the other workers joining.
+  // Skip the first three membership changes, which are the other workers joining.
   const changesOf = ({ changes }: Round): string[] => changes.slice(3)
   await untilAllAnswer()
 
@@ -78,8 +78,8 @@ t.test('a worker that can send but not receive is dropped once, and rejoins when
 })
 
 /**
- * All sizes from 1,050 to 1,449 bytes. The list starts with a size that exceeds the MTU, because the writer has the
- * least other traffic at its first write.
+ * All payload sizes from 1,050 to 1,449 bytes. The list starts with a size whose packet would exceed the MTU, because
+ * the first write is the least likely to be batched with other traffic.
  */
 const sizes = Array.from({ length: 400 }, (_, i) => 1_050 + ((170 + i) % 400))
 const writes = sizes.flatMap((bytes) => [`value ${bytes}`, `event ${bytes}`])

@@ -1,6 +1,6 @@
 /**
- * Tests channel servers on two machines, simulated by two connected network namespaces. The agents run in this process,
- * because Unix sockets work across network namespaces.
+ * Tests netcluster servers on two machines, simulated by two connected network namespaces. The agents run in this
+ * process, because Unix sockets work across network namespaces.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'

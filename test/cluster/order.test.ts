@@ -1,7 +1,7 @@
 /**
- * Tests ordering that isn't documented, but that programs rely on. Both peers share an event loop, so the outcome
- * depends on the order in which the OS receives a datagram and a TCP frame. Only Linux delivers loopback traffic
- * synchronously, within the send call.
+ * Tests message ordering that isn't documented, but that programs rely on. Both peers share an event loop, so the
+ * outcome depends on the order in which the OS receives a datagram and a TCP frame. The tests run only on Linux,
+ * because only Linux delivers loopback traffic synchronously, within the send call.
  */
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'

@@ -88,7 +88,8 @@ t.test('deletes all rows of finished work after the keep period', options, async
     await queue.lock(id, () => undefined)
     await until(async () => (await work.peek(last)) !== undefined || !(await work.has(last)))
   }
-  // A few rows always remain, for the process, the job controls and the queue's identity.
+  // A few rows always remain: those for the process, the job controls (such as pauses and rate limits) and the queue's
+  // identity.
   const maxRest = 10
   for (let i = 0; i < 20; i++) await round()
   const before = count

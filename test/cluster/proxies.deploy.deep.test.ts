@@ -104,7 +104,7 @@ t.test('the service survives rolling deploys and a database restart', needs, asy
   const { port, config } = await guideConfig('docs/server.md', 'nginx', ports)
   await runProxy(t, 'nginx', config, port)
 
-  /** Runs a step under load, prints the counts, and returns the failures. */
+  /** Runs `step` under load, prints the request counts, and returns the failed requests. */
   const underLoad = async (name: string, step: () => Promise<void>): Promise<string[]> => {
     for (const script of all) script.stdout = ''
     const load = new Load(port)
@@ -152,6 +152,6 @@ t.test('the service survives rolling deploys and a database restart', needs, asy
   )
 
   const inRestart = await underLoad('a restart of the database', () => database.restart())
-  // A write that may have been sent isn't retried, so each visitor can see one failure per process.
+  // A database write isn't retried if it may already have been sent, so each visitor can see one failure per process.
   t.ok(inRestart.length <= visitors * running.length, 'only requests under way fail')
 })

@@ -131,8 +131,8 @@ for (const [program, folder] of programs) {
         peer.say = (...args) => (said++, say(...args))
       }
       const over = new AbortController()
-      // Each client sends both methods. With one method per client, round-robin could keep all events away from one
-      // peer.
+      // Each client sends both GET and POST requests. With one method per client, round-robin balancing could send all
+      // the POSTs, which publish the events, to the same peer.
       const client = async (): Promise<void> => {
         for (let count = 0; !over.signal.aborted; count++) {
           const [method, way] = count % 3 === 0 ? ['GET', 'peers'] : ['POST', 'events/x']

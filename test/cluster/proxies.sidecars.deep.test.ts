@@ -40,7 +40,7 @@ await t.test('peers behind sidecar proxies detect failures correctly', needs, as
   }
   const sidecars = await Promise.all(indexes.map(runSidecar))
 
-  // Peers 0 to 2 stay healthy, 3 loses its sidecar, and 4 is the worker.
+  // Peers 0 to 2 stay healthy, peer 3 loses its sidecar, and peer 4 is a worker in a child process.
   const peers: Telepathine[] = []
   t.teardown(() => Promise.all(peers.map((peer) => peer.stop())))
   for (const i of [0, 1, 2, 3]) {

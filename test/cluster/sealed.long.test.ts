@@ -14,7 +14,7 @@ async function peerOn(t: Test, seeds: string[], options: TelepathineOptions, por
   return peer.start().ready()
 }
 
-/** Starts two peers that can reach each other only through relays. */
+/** Starts two peers that can reach each other only through proxies that record their traffic. */
 async function apart(t: Test, options: TelepathineOptions) {
   const [toA, toB] = [await Relay.open(t), await Relay.open(t)]
   const first = await freePorts(2)
@@ -73,7 +73,7 @@ t.test('a restarted peer also rejects replayed datagrams', async (t) => {
   const recorded = [...toA.datagrams]
   toA.cut = true
   await a.stop()
-  // More than 30 s later, the datagrams are too old.
+  // Set the restarted peer's clock more than 30 s ahead, so that it considers the recorded datagrams too old.
   const later = new SocketTransport({}, () => Date.now() + 31_000)
   const fresh = await peerOn(t, [], { network, transport: later }, a.port)
   const reasons: string[] = []

@@ -1,4 +1,4 @@
-/** Tests servents in separate processes, using the examples from the original README. */
+/** Tests `Servent` instances in separate processes, using the examples from the original partition.io README. */
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, type AddressInfo } from 'node:net'
@@ -11,7 +11,7 @@ import { freePorts, Script, scriptFile, entryPointUrl, projectRoot } from '../fi
 
 const door = fileURLToPath(entryPointUrl('telepathine/servent'))
 
-/** Returns the code of an example from the original README, changing only its import and port. */
+/** Returns the code of an example from the original partition.io README, changing only its import and port. */
 function original(name: string, port: number): string {
   return readFileSync(join(projectRoot, `test/fixtures/seed/${name}.js`), 'utf8')
     .replace(`'partition.io'`, `'${door}'`)

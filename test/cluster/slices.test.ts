@@ -1,4 +1,7 @@
-/** Tests that large amounts of state are processed in slices. One protocol tick represents one event loop iteration. */
+/**
+ * Tests that large amounts of state are processed in small batches (slices), so that they don't block the event loop.
+ * One protocol tick represents one event loop iteration.
+ */
 import { spy } from 'sinon'
 import t, { type Test } from 'tap'
 import { Gossip } from '../../lib/gossip/gossip.js'
@@ -23,7 +26,8 @@ async function cluster(t: Test, options: TelepathineOptions = {}) {
 }
 
 /**
- * Samples `read` after each of the peer's ticks. Returns a function that gets the largest change between two samples.
+ * Samples `read` after each of the peer's protocol ticks. Returns a function that reports the largest change between
+ * two consecutive samples.
  */
 function largestChange(t: Test, peer: Telepathine, read: () => number): () => number {
   const tick = Reflect.get(Gossip.prototype, 'tick')
@@ -196,7 +200,9 @@ t.test('expired entries stop counting toward size limits even before their slice
   t.strictSame([writer.keys().length, writer.map('m').size], [100, 100])
 })
 
-/** Returns a function that gets the maximum number of calls to `method` in one event loop iteration of the peer. */
+/**
+ * Returns a function that reports the maximum number of calls to `method` in one of the peer's event loop iterations.
+ */
 function mostCalls(t: Test, peer: Telepathine, method: { readonly callCount: number; restore(): void }): () => number {
   const { clock } = getPeerPort(peer)
   const soon = clock.soon.bind(clock)

@@ -64,8 +64,8 @@ async function webRounds(t: Test, servers: readonly WebServer[]): Promise<void> 
 }
 
 /**
- * Has clients of all servers operate on one key before, during and after `fault`. Returns the history of their
- * operations.
+ * Runs clients on all servers that read and write one key before, during and after `fault`. Returns the history of
+ * their operations.
  */
 async function historyOf(key: string, servers: readonly WebServer[], fault: () => Promise<void>): Promise<Operation[]> {
   const history: Operation[] = []
@@ -89,8 +89,8 @@ async function historyOf(key: string, servers: readonly WebServer[], fault: () =
   const running = times(3 * servers.length, async (at) => {
     const [server, random] = [servers[at % servers.length] as WebServer, seededRandom(at)]
     const isDue = () => ids < Math.min(endAt, 1_000)
-    // A client stops at its first failure, because each operation with an unknown outcome doubles the linearizability
-    // search.
+    // A client stops at its first failure, because each operation with an unknown outcome doubles the search space of
+    // the linearizability check.
     while (isDue() && (await act(server, kinds[Math.floor(random.unit() * kinds.length)] as string)));
   })
   await until(() => ids > 200)

@@ -101,7 +101,7 @@ t.test('an invalid hex value is abbreviated like a Git hash, but hashes in messa
 })
 
 t.test('redacting takes linear time', async (t) => {
-  // In quadratic time, any of these would run for hours.
+  // If redaction took quadratic time, each of these inputs would run for hours.
   for (const part of ['a', 'aB', 'ab:/', 'ab:/c', 'ab://', '-----BEGIN A-----', 'token=', 'ab://c?d', ')', 'A1']) {
     t.type(redact(`ab://c?d=e ${part.repeat(1e6 / part.length)}`), 'string')
   }

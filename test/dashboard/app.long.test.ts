@@ -44,7 +44,7 @@ async function openFolder(t: Test): Promise<NonNullable<DispatcherOptions['queue
   return queue
 }
 
-/** Resolves with the next event of this name. */
+/** Resolves when the peer next emits `event`. */
 function next(peer: Telepathine, event: string): Promise<void> {
   return new Promise((resolve) => void peer.once(event, () => resolve()))
 }
@@ -264,7 +264,7 @@ t.test('a view shows a change that arrives right after it opens', async (t) => {
   const a = await served(t)
   const { page } = await open(t, a)
   await shows(page, '.health', /./)
-  // Preact runs `useEffect` from a timer after painting, so disabling timers widens the gap before the effect.
+  // Disable timers to widen the gap between rendering and `useEffect`, which Preact runs from a timer after painting.
   await page.evaluate(`setTimeout = () => 0; location.hash = 'work'`)
   await shows(page, 'h2', 'Work')
   new Dispatcher(a).serve('sum', (n: number) => n + 1)
@@ -440,7 +440,7 @@ t.test('an operator can diagnose and clean up a PostgreSQL queue', { skip: noPos
     }
   }
 
-  // Is anything wrong?
+  // Step 1: the overview shows whether anything is wrong.
   const done = await run({})
   await shows(page, '.health.good', '2 of 2 peers alive')
   await work.enqueue('report?a&b', 'March')
@@ -455,14 +455,14 @@ t.test('an operator can diagnose and clean up a PostgreSQL queue', { skip: noPos
   await inspect('unserved')
   await page.goBack()
 
-  // What has just failed, and why?
+  // Step 2: the dead letters show what has just failed, and why.
   await click('link', 'mail has 121 dead letters.')
   await shows(page, '.letters li:first-child', `<img src=x> password has expired"}${newest}`)
   t.match(await page.locator('.letters pre').first().innerText(), /^Error: <img src=x> password.*\n +at sendMail/)
   await shows(page, '.pages', 'newest first (more available)')
   await inspect('dead')
 
-  // What happened to this job?
+  // Step 3: searching by job ID shows what happened to a specific job.
   const search = async (token: string, text: RegExp): Promise<void> => {
     await page.getByLabel('Find a job').fill(` ${token} `)
     await page.keyboard.press('Enter')
@@ -475,7 +475,7 @@ t.test('an operator can diagnose and clean up a PostgreSQL queue', { skip: noPos
   await shows(page, '.jobs', /State: failed.*the job was discarded/)
   await click('button', 'Close')
 
-  // Is this queue working?
+  // Step 4: the job counts and finished jobs show whether jobs are being processed.
   await shows(page, '.queues .row', 'sms000001')
   await inspect('names')
   await click('button', 'mail')
@@ -484,7 +484,7 @@ t.test('an operator can diagnose and clean up a PostgreSQL queue', { skip: noPos
   await shows(page, '.jobs', `the newest 10,000 outcomes across all job names are searched.done "<b>sent</b>"${done}`)
   await inspect('finished')
 
-  // How do I clean up?
+  // Step 5: clean up by discarding the dead letters.
   await click('button', 'dead 121')
   await click('button', 'Discard older…')
   t.equal(await page.locator('.bulk p').count(), 0, 'a missing time is refused')
@@ -550,7 +550,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   await page.getByRole('link', { name: 'queues' }).click()
   const row = (name: string) => page.locator('.queues .row').filter({ hasText: name })
   const cells = (name: string) => row(name).locator('.cell:not(.c-oldest)').allTextContents()
-  // Wait for the last job, because an earlier count may include only some of the jobs.
+  // Wait until the last job appears, because an earlier update may include only some of the jobs.
   await shows(page, '.queues .row', 'report')
   t.strictSame(
     [await cells('mail/send'), await cells('report')],
@@ -593,7 +593,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
     .getByRole('form', { name: `Retry ${one}` })
     .getByRole('button')
     .click()
-  // The job keeps its old outcome until the peer has responded to the retry.
+  // Wait for the retry to be applied, because until then `outcome` still reports the old failure.
   await shows(page, '.value', 'No dead letters.')
   t.equal(await work.outcome(one), 'sent')
   await t.rejects(work.outcome(two), { code: 'ERR_ABORTED' })

@@ -65,8 +65,8 @@ t.test('a host with a copy of the queue gets no entities', async (t) => {
 })
 
 /**
- * Creates two hosts that share a queue, and a third on standby with a different queue or none. The counter's value is
- * 1.
+ * Creates two hosts that share a queue, and a third host that stays on standby because it has a different queue or
+ * none. The counter entity `tea` starts with the value 1.
  */
 async function withStandby(hasQueue = true) {
   const cluster = await Cluster.of(counter, { peers: 2, entities: { leaseMS: 1_000 } })

@@ -17,7 +17,10 @@ const rounds = Number(process.env['ROUNDS'] ?? 120)
 
 interface Machine {
   readonly folder: string
-  /** The directory that is currently swapped out: either the volume or the bare mount point. */
+  /**
+   * Simulates mounts by being swapped with `folder`. It holds whichever is out of view: the volume or the mount point
+   * underneath it.
+   */
   readonly hidden: string
   readonly stateDirectory: string
   running: { readonly peer: Telepathine; readonly sync: FileSync } | undefined
@@ -32,7 +35,10 @@ for (const seed of [firstSeed, firstSeed + 1]) {
     const hub = await new Telepathine(0).start().ready()
     t.teardown(() => hub.stop())
     const machines: Machine[] = []
-    /** Contents that no user has replaced or deleted, and those that were kept after a conflict. */
+    /**
+     * `unreplaced` has the file contents that no user has overwritten or deleted. `reported` has those that were saved
+     * after a conflict.
+     */
     const [unreplaced, reported] = [new Set<string>(), new Set<string>()]
     const start = async (machine: Machine): Promise<void> => {
       const peer = await new Telepathine(0, [hub.name]).start().ready()

@@ -1,4 +1,5 @@
-// Files are written synchronously, so that a watcher has no chance to treat a half-written one as settled.
+// Files are written synchronously, so that a watcher can't mistake a half-written file for one that has stopped
+// changing.
 import {
   appendFileSync,
   chmodSync,
@@ -112,7 +113,8 @@ t.test('treats a replaced file as changed rather than deleted', async (t) => {
   t.teardown(() => watch.close())
   found.length = 0
   renameSync(join(folder, 'x'), join(folder, 'x~'))
-  // This timer fires before any timer that the watcher sets for the removal.
+  // This 10 ms timer fires before the watcher's 30 ms timer, so the file is recreated before the removal could be
+  // reported.
   await sleep(10)
   writeFileSync(join(folder, 'x'), 'new')
   await until(() => found.length > 0)
@@ -185,8 +187,8 @@ t.test('supports a settle time longer than the maximum setTimeout delay', async 
 })
 
 /**
- * Watches a private directory on a simulated file system that reuses its inode for the next directory, as ext4 often
- * does.
+ * Watches a directory with mode 700. Stubs `stat()` so that a replacement directory gets the same inode, as often
+ * happens on ext4.
  */
 async function withReusedInode(t: Test) {
   const clock = withoutPolls(t)

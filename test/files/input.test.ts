@@ -166,7 +166,8 @@ t.test('pauses under backpressure, and publishes the remaining files on close()'
   const peer = new Peers().add('a')
   peer.isFull = true
   const input = new FileInput(peer.peer, folder, { settleMS: 10 })
-  // Once a slower input on the same directory is ready, the first one has had time to publish every file.
+  // Waits for a second `FileInput` with a longer `settleMS`. By then, the first one would have published every file if
+  // it ignored backpressure.
   await sharing(t, folder, { settleMS: 100 })
   await until(() => peer.listenerCount('drain') > 0)
   t.equal(peer.keys().length, 1)

@@ -18,7 +18,10 @@ function has(folder: string, wanted: object): Promise<void> {
   return until(async () => isDeepStrictEqual(await filesOf(folder), wanted))
 }
 
-/** Syncs `files` from `other` to `folder`, whose stats never show that it was recreated. */
+/**
+ * Syncs `files` from `other` to `folder`. Stubs `stat()` for `folder`, so that its inode and birthtime don't reveal
+ * that it was recreated.
+ */
 async function synced(t: Test, birthOf: (stats: Stats) => number = () => 0) {
   const [folder, other] = [await emptyFolder(t), await emptyFolder(t)]
   const sandbox = createSandbox()

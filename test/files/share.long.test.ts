@@ -132,7 +132,7 @@ t.test(`every write and deletion is replicated or reported, with seed ${seed}`, 
       .slice(0, -1)
       .map((line) => JSON.parse(line) as string[])
 
-  /** Whether the owner of a file has reported an error about it since its last write. */
+  /** Whether a member has reported the error `code` for the file `name` since the test last wrote that file. */
   function isReported({ folder }: Member, name: string, code: string): boolean {
     const own = entries().filter(([from]) => from === folder)
     const since = own.slice(own.findLastIndex(([, what, about]) => what === 'changed' && about === name))

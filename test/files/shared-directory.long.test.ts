@@ -8,8 +8,8 @@ const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'none'
 const options = { skip: !mayMount && 'needs mount namespaces' }
 
 /**
- * Runs a program that shares `source` to `volume/site`, on a 4 MiB volume that also holds the receiver's state.
- * Resolves to the program's result and warnings.
+ * Runs `program` in a process that replicates the directory `source` to `volume/site`. The volume has 4 MiB, and also
+ * holds the receiver's state. Resolves to the program's result and warnings.
  */
 async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ result: unknown; warnings: string }> {
   const file = await scriptFile(

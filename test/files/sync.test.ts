@@ -67,12 +67,15 @@ async function begin(
   return { name, peer, folder, sync, shared, errors }
 }
 
-/** Includes 1.2.0 because it is the last release whose journal and records don't track a version's ancestors. */
+/**
+ * The releases to test against. 1.2.0 is included because it is the last release that doesn't track a file's edit
+ * history in its journal and records.
+ */
 const earlierReleases = releases.filter((each) => each.version === '1.2.0' || mixedClusterReleases.includes(each))
 
 /**
- * Adds peer `b` for use with an earlier release. Since 1.3.0, a release accepts only peers that have its own
- * `PeerPort`.
+ * Adds the peer `b` and registers it with an earlier release's `PeerPort` class, because releases since 1.3.0 reject a
+ * peer that isn't registered with theirs.
  */
 async function addPeerOf(peers: Peers, version: string, commit: string): Promise<void> {
   if (/^1\.[012]\./.test(version)) return
@@ -87,8 +90,8 @@ async function allHave(sides: readonly Side[], files: Record<string, string>): P
 }
 
 /**
- * Counts how many times each side has published a file. To flush pending changes, it first syncs a marker file from
- * each side to all sides.
+ * Returns how many times each peer has published a file. First syncs a marker file from each peer to all others, to
+ * flush any pending changes.
  */
 async function shareCounts(sides: readonly Side[]): Promise<number[]> {
   for (const { name, folder } of sides) {
@@ -98,7 +101,10 @@ async function shareCounts(sides: readonly Side[]): Promise<number[]> {
   return sides.map(({ shared }) => shared.filter((name) => name !== 'marker').length)
 }
 
-/** Publishes a marker file and waits until `to` has written it, which means that it has handled all earlier records. */
+/**
+ * Publishes a marker file and waits until the peer `to` has written it, which shows that it has handled all earlier
+ * changes.
+ */
 async function pass(from: LocalPeer, to: Side, marker = 'marker'): Promise<void> {
   from.set(`file:${marker}`, { data: Buffer.alloc(0), time: 1 })
   await until(async () => marker in (await filesOf(to.folder)))
@@ -248,8 +254,8 @@ t.test("doesn't publish a truncated file that still has its old modification tim
     utimesSync(path, 1_000, 1_000)
     const c = peers.add('c')
     c.set('file:x', { data: Buffer.from('older, but something to look at'), time: 1 })
-    // The record makes the watcher check the file. If the watcher wrongly reported it as settled, the peer would
-    // publish it.
+    // The remote change makes the watcher check the file. If the watcher wrongly decided that the file had stopped
+    // changing, the peer would publish it while it is empty.
     for (const marker of ['read', 'checked', 'reported']) await pass(c, a, marker)
     writeFileSync(path, 'whole again')
   })
@@ -440,7 +446,7 @@ t.test("a rollback made during a restart wins over the killed peer's version", a
   const record = a.peer.get('file:x')
   await a.sync.close()
   peers.kill('a')
-  // A killed peer wouldn't have unpublished its record, so restore it.
+  // `close()` unpublished the file, which a killed peer wouldn't have done, so publish it again.
   a.peer.set('file:x', record)
   writeFileSync(join(a.folder, 'x'), 'good')
   utimesSync(join(a.folder, 'x'), 1_000, 1_000)
@@ -535,7 +541,7 @@ t.test('a journal inside the synced directory is neither published nor overwritt
   const a = await begin(t, peers, 'a', folder, { stateDirectory: folder })
   const other = peers.add('other')
   await pass(other, a)
-  // The journal is written after the file that it lists.
+  // Waits for the journal, because it is written only after the marker file.
   const journal = async () =>
     Object.keys(await filesOf(folder)).find((name) => /^\.telepathine-ledger-[^.]+$/.test(name))
   await until(async () => (await journal()) !== undefined)
@@ -603,7 +609,8 @@ for (const [kind, unseen] of [
       const time = Date.now() - 1_000
       renameSync(join(a.folder, 'draft'), join(a.folder, 'final'))
       await until(() => a.shared.filter((name) => name === 'final').length === (targetTime === 0 ? 1 : 2))
-      // The new timestamp of a file that replaces a newer one must also survive a restart.
+      // Renaming onto a newer file gives the file a new timestamp. Restarts in that case, to check that the timestamp
+      // is persisted.
       if (targetTime === 3_000) await a.sync.close()
       else t.equal((await stat(join(a.folder, 'final'))).mtimeMs, 2_000_000, 'keeps its time without a conflict')
       const other = peers.add('other')
@@ -713,7 +720,7 @@ t.test('a peer recovers a missing file that it published, even if no other peer 
   const a = await side(t, peers, 'a')
   const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'text'))
   await allHave([a], { x: 'text' })
-  // Simulates a busy peer, which reads the `sync:file:` marker only after it has been set again.
+  // Simulates a busy peer that misses the restart: it never sees the other peer's `sync:file:` key disappear.
   const getRemote = a.peer.getRemote.bind(a.peer)
   a.peer.getRemote = (peer, key) => key === 'sync:file:' || getRemote(peer, key)
   await b.sync.close()
@@ -749,7 +756,8 @@ t.test("a restored backup wins, and another peer's later edit is kept in its tra
   await allHave([b], { x: 'archived' })
   writeFileSync(join(b.folder, 'x'), 'edited')
   await allHave([a], { x: 'edited' })
-  // A directory is treated as new only if the file system's coarse clock has advanced since the edit.
+  // Waits for the file system's coarse clock to advance, because the restored directory is treated as new only if it
+  // was created after the edit.
   const probe = join(await emptyFolder(t), 'probe')
   await until(() => (writeFileSync(probe, 'x'), statSync(probe).ctimeMs > statSync(a.folder).ctimeMs))
   const restored = await emptyFolder(t)

@@ -14,7 +14,9 @@ import { emptyFolder, swap, trashed } from './fixtures/disk.js'
 const seed = Number(process.env['SEED'] ?? 1)
 const rounds = Number(process.env['ROUNDS'] ?? 100)
 
-/** A peer with a simulated user, who records every change to the directory that they didn't make themselves. */
+/**
+ * A peer with a simulated user. It records every file that changes or disappears without the user having touched it.
+ */
 class Desk {
   readonly folder: string
   readonly stateDirectory: string

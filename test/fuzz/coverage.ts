@@ -31,7 +31,9 @@ export class Ran {
     }
   }
 
-  /** Yields the blocks that ran, if V8 reports them separately from their enclosing block. */
+  /**
+   * Yields the code blocks that ran. A block is included only if V8 reported it separately from its enclosing block.
+   */
   *blocks(): IterableIterator<Block> {
     for (const [url, ranges] of this.#ranges) {
       for (const { startOffset, endOffset, count } of ranges) if (count > 0) yield { url, startOffset, endOffset }

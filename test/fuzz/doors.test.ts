@@ -22,7 +22,10 @@ const times = Number(process.env['FUZZ_TIMES'] ?? 1)
 
 type Via = 'datagram' | 'frame'
 
-/** Records the messages that a peer receives, and exposes its handlers. */
+/**
+ * A transport that records the messages that its peer receives, and exposes its handlers so that tests can inject
+ * messages.
+ */
 class OpenTransport extends MemoryTransport {
   readonly received: { readonly via: Via; readonly bytes: Uint8Array }[] = []
   handlers!: TransportHandlers
@@ -102,8 +105,8 @@ long('a peer survives mutated datagrams and frames while a dashboard is connecte
       return
     }
   }
-  // Check with a new peer. Without a network key, all senders are trusted, so forged messages may have corrupted the
-  // state of `other`.
+  // Use a new peer to check that replication still works. Without a network key, all senders are trusted, so the forged
+  // messages may have corrupted the replicated state of `other`.
   const newcomer = world.peer(9_100, [peer.name]).start()
   newcomer.set('last', 1)
   await world.until(() => peer.getRemote(newcomer.name, 'last') === 1)

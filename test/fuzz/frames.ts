@@ -13,11 +13,16 @@ interface Settings {
 interface Decoded {
   readonly frames: readonly (Uint8Array | 'end' | 'ack')[]
   readonly savedBytes: number
-  /** The rejection reason, or otherwise whether a frame is still incomplete. */
+  /**
+   * The reason if the stream was rejected. Otherwise, true if the last frame is incomplete and false if it is complete.
+   */
   readonly outcome: string | boolean
 }
 
-/** Decodes a stream in pieces whose sizes `nextSize` chooses, and checks the decoder's bounds after each piece. */
+/**
+ * Decodes a stream in pieces, and checks the decoder's memory limits after each piece. `nextSize` returns the size of
+ * the next piece.
+ */
 function decode(bytes: Uint8Array, { limitBytes, allowsCompression }: Settings, nextSize: () => number): Decoded {
   const frames: Decoded['frames'][number][] = []
   let deliveredBytes = 0
@@ -48,7 +53,7 @@ function decode(bytes: Uint8Array, { limitBytes, allowsCompression }: Settings, 
 
 /** Checks that the result doesn't depend on where the stream is split, and returns it. */
 function decodeInPieces(bytes: Uint8Array, settings: Settings): Decoded {
-  // Seeded by the input, so that a corpus entry reproduces its failure.
+  // Seed the random generator from the input, so that a saved input always reproduces its failure.
   const random = seededRandom(updateChecksum(initialChecksum, bytes) >>> 0)
   const fixed = [1, 7, 1_000].filter((size) => size * 20_000 > bytes.length).map((size) => () => size)
   const whole = decode(bytes, settings, () => bytes.length)
@@ -80,7 +85,8 @@ function input(limit: number, startsBulk: 0 | 1, ...chunks: Uint8Array[]): Buffe
 }
 
 /**
- * Valid inputs for {@link readCompressedStream}. Their frames all fit within the selected limit, some of them exactly.
+ * Returns valid inputs for {@link readCompressedStream}. Every frame fits within the size limit that its input selects,
+ * and some reach that limit exactly.
  */
 export function compressedStreams(): Uint8Array[] {
   const random = seededRandom(1)
@@ -101,7 +107,10 @@ export function compressedStreams(): Uint8Array[] {
   ]
 }
 
-/** Inputs that exceed a bound by one byte. Mutation rarely finds these, because they have to be valid Brotli. */
+/**
+ * Returns inputs that exceed a decoder limit by one byte. Mutation rarely finds these, because they have to be valid
+ * Brotli.
+ */
 export function outOfBoundsStreams(): Uint8Array[] {
   return [
     input(0, 0, compressedZeros(8_001, 1_000)),
@@ -112,8 +121,9 @@ export function outOfBoundsStreams(): Uint8Array[] {
 }
 
 /**
- * Decodes a fuzz input. Its first byte selects `limitBytes`. The second selects whether a bulk frame has already
- * started, because mutated inputs are too short for a full chunk. The rest is the stream.
+ * Decodes a fuzz input. The first byte selects `limitBytes`. The second byte selects whether to prepend the first chunk
+ * of a multi-chunk frame, because mutated inputs are too short to contain a full chunk. The remaining bytes are the
+ * stream.
  */
 export function readCompressedStream(input: Uint8Array): Decoded {
   const [limit = 0, startsBulk = 0] = input

@@ -31,7 +31,9 @@ t.test('the valid compressed seeds are accepted and decompressed', async (t) => 
   }
 })
 
-/** A planted bug that only one three-byte prefix triggers, so a fuzzer has to find it one byte at a time. */
+/**
+ * A deliberate bug that is triggered only by one three-byte prefix, so a fuzzer has to discover it one byte at a time.
+ */
 function planted(bytes: Uint8Array): void {
   if (bytes[0] !== 0xc1) return
   if (bytes[1] !== 0xf5) return

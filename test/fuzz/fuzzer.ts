@@ -7,7 +7,7 @@ import type { Target } from './targets.js'
 
 /** Number of inputs between two coverage checks. */
 const batch = 256
-/** The target is recreated after this many inputs, because inputs can change its state. */
+/** The fuzz target is recreated after this many inputs, because inputs can change its state. */
 const lifeInputs = 20_000
 const maxPool = 2_000
 

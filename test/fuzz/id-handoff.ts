@@ -1,6 +1,7 @@
 /**
- * Fuzzes the handoff of writer IDs. A peer parses IDs only after a claim or a request, a state that mutation alone is
- * unlikely to reach.
+ * Fuzzes the handoff of writer IDs, which identify counter shares, from one peer to another. A peer parses a list of
+ * IDs only after it has claimed or requested them. Mutation alone is unlikely to reach that state, so this target sets
+ * it up first.
  */
 import assert from 'node:assert/strict'
 import { sparesKey } from '../../lib/gossip/tables/id-handoff.js'
@@ -12,7 +13,10 @@ import { idFields, intercept, offerFrom, stepFrom, withSum } from '../gossip/fix
 const steps = [Step.ids, Step.claimsIds, Step.hasIds, Step.wantsId, Step.offer] as const
 const roles = ['heir', 'joining', 'leaving'] as const
 
-/** An input is an index into `steps`, followed by that step's fields. */
+/**
+ * Returns the sample inputs. Each is one byte with an index into `steps`, followed by the fields of that step's
+ * message.
+ */
 export function idHandoffInputs(): Uint8Array[] {
   const lists = [0, 1, 3, maxSpareIds, maxSpareIds + 1].map((length) =>
     Array.from({ length }, (_, i) => `${length}x${i}`),
@@ -24,7 +28,10 @@ export function idHandoffInputs(): Uint8Array[] {
   ]
 }
 
-/** Passes each input to a peer in each role. */
+/**
+ * Creates the fuzz target, which passes each input to three peers: one that is inheriting IDs, one that is joining, and
+ * one that is leaving.
+ */
 export function idHandoff(): (bytes: Uint8Array) => void {
   const victims = roles.map(victimIn)
   return (bytes) => {
@@ -38,7 +45,7 @@ function victimIn(role: (typeof roles)[number]): (bytes: Uint8Array) => void {
   const victim = role === 'joining' ? cluster.add() : cluster.peers[0]!
   const { gossip } = victim
   if (role === 'joining') {
-    // The sender advertises a spare ID, but the request for it is dropped.
+    // Leave the joining peer waiting for an ID: the sender advertises a spare one, but the request for it is dropped.
     sender.set(sparesKey, '\0\x01')
     let isAsked = false
     intercept(sender, Step.wantsId, () => {

@@ -1,7 +1,10 @@
 import t from 'tap'
 import { World } from '../fixtures/world.js'
 
-/** Names that are special to JavaScript, wildcard patterns or terminals, or are unusual Unicode. */
+/**
+ * Names that have a special meaning in JavaScript, in wildcard patterns or in terminals, or that contain unusual
+ * Unicode.
+ */
 const names = [
   '__proto__',
   'constructor',

@@ -1,6 +1,6 @@
 /**
- * Adds a valid token to fuzz inputs. Parts and closing offers are only accepted with the token of an open pull, which
- * mutation is unlikely to guess.
+ * Adds a valid pull token to fuzz inputs. A peer accepts `part` messages and closing `offer` messages only if they have
+ * the token of a pull that is in progress, which mutation is unlikely to guess.
  */
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { getIdentity } from '../../lib/gossip/identity.js'
@@ -24,13 +24,19 @@ function open(message: Uint8Array): { index: number; token: number; rest: Uint8A
   return index < 0 ? undefined : { index, token: reader.varint(), rest: message.subarray(reader.at) }
 }
 
-/** Converts a recorded offer, pull or part to a fuzz input: its kind, followed by the bytes after its token. */
+/**
+ * Converts a recorded `offer`, `pull` or `part` message to a fuzz input: the message kind, followed by the bytes after
+ * the token. Returns an empty array for other messages.
+ */
 export function withoutToken(message: Uint8Array): Uint8Array[] {
   const opened = open(message)
   return opened === undefined ? [] : [Uint8Array.of(opened.index, ...opened.rest)]
 }
 
-/** Keeps a pull open by repeating the other member's offer, and gives each input the token of the latest pull. */
+/**
+ * Wraps each fuzz input in a message with the token of the peer's latest pull. Each is followed by an `offer` message
+ * from the other peer, so that a pull is always in progress.
+ */
 export function inOpenPull(): Framing {
   const sender = { name: nameOf(2), incarnation: 1, beat: 0 }
   let token = 0

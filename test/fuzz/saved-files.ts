@@ -1,4 +1,4 @@
-/** Fuzzes the files of `persistShared`. */
+/** Fuzzes the loading of the files that the `persistShared` option writes. */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,7 +25,10 @@ export function savedFiles(): Uint8Array[] {
     })
 }
 
-/** Loads the input as a file, and as the body of a frame with a valid checksum. The result must be usable. */
+/**
+ * Loads the input twice: as a whole file, and as the body of a frame with a valid checksum. Then checks that the loaded
+ * data can be read and saved again.
+ */
 export function loadSavedFile(bytes: Uint8Array): void {
   const peer = new Telepathine(0, [], { clock })
   const parts = getPeerPort(peer).getInstance(SharedRegistry)!.tables.peer

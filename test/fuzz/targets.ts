@@ -32,7 +32,8 @@ export interface Target {
   /** Typical inputs, which mutation starts from. */
   readonly seeds: readonly Uint8Array[]
   /**
-   * Creates an instance, which may keep state between inputs. The returned function throws if an invariant is violated.
+   * Creates an instance of the parser, which may keep state between inputs. The returned function takes one input, and
+   * throws if an invariant is violated.
    */
   readonly make: () => (bytes: Uint8Array) => void
 }
@@ -68,7 +69,7 @@ function recorded(): Uint8Array[] {
     share(other.gossip, `s${i % 4}`, i + 1, cluster.now)
     cluster.run(60)
   }
-  // The joining peer pulls these values, which are large enough to split a batch into two parts.
+  // The next peer to join pulls these values, which are large enough that the response is split into two parts.
   for (const bytes of [9_000, 17_000]) other.set(`long${bytes}`, 'z'.repeat(bytes))
   cluster.add().start(1, [one])
   cluster.run(100)
@@ -87,7 +88,10 @@ function share(machine: Gossip, key: string, stamp: number, now: number): void {
   machine.share(machine.tables.open('M', 'map'), key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), undefined, now)
 }
 
-/** Fuzzes one peer in a cluster of two. Inputs alternate between frames and datagrams with a valid checksum. */
+/**
+ * Fuzzes one peer in a cluster of two. Inputs are delivered alternately as TCP frames and as datagrams with a valid
+ * checksum.
+ */
 function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): (bytes: Uint8Array) => void {
   const limits = { maxEventBytes: 10_000, tombstoneGraceMs: 1_000, maxStateBytes: 100_000, maxPeers: 50 }
   const cluster = Cluster.formed(2, limits, 7)
@@ -173,8 +177,8 @@ function socketIOFrames(): Uint8Array[] {
 }
 
 /**
- * Checks that the Socket.IO inbox respects its size limit, and that each message either decodes to an array or is
- * rejected.
+ * Checks that the Socket.IO message assembler respects its size limit, and that each message either decodes to an array
+ * or is rejected.
  */
 function socketIO(): (bytes: Uint8Array) => void {
   const inbox = new MessageAssembler(200_000, (message) => {
@@ -189,7 +193,7 @@ function socketIO(): (bytes: Uint8Array) => void {
   }
 }
 
-/** A hello for each value of `compress`, and one that has it as a trailing byte. */
+/** Returns a hello message for each value of `compress`, and one more with a raw `compress` byte appended. */
 function helloFrames(): Uint8Array[] {
   const hello = { instance: '00112233445566ff', serial: 7, cluster: 'test', name: '127.0.0.1:9000' }
   const frameOf = (compress?: boolean): Uint8Array => encodeHello({ ...hello, compress }).subarray(preamble.length + 4)
@@ -207,7 +211,7 @@ function openings(): Uint8Array[] {
   return [preamble, Uint8Array.of(0x16, 3, 1, 2, 0, 1), clientHello(), ...texts.map((text) => Buffer.from(text))]
 }
 
-/** The shortest TLS ClientHello that a peer with a network key can open a connection with. */
+/** Returns a minimal TLS ClientHello that offers a PSK identity, as a peer with a network key does. */
 function clientHello(): Uint8Array {
   const identity = Buffer.from('\0\x0e\0\b0123abcd\0\0\0\0')
   const extensions = Buffer.concat([Buffer.from([0, 41, 0, identity.length]), identity])
@@ -216,8 +220,8 @@ function clientHello(): Uint8Array {
 }
 
 /**
- * Checks that protocol detection decides within eight bytes, or within one TLS record on a shared port, and that more
- * bytes never change the result.
+ * Checks that protocol detection reaches a result within eight bytes (or one TLS record on a shared port), and that
+ * additional bytes never change the result.
  */
 function readOpening(bytes: Uint8Array): void {
   const read = (find: (bytes: Uint8Array) => string | undefined): string | undefined => {

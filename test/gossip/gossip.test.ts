@@ -11,7 +11,7 @@ import { Cluster, type Peer } from './fixtures/cluster.js'
 import { bytesOf, nameOf, textOf } from './fixtures/members.js'
 import { long } from '../fixtures/long.js'
 
-/** The peers of a cluster, typed so that the first two exist. */
+/** Returns the peers of a cluster, typed as a tuple with at least two elements. */
 const first = (cluster: Cluster): [Peer, Peer, ...Peer[]] => cluster.peers as [Peer, Peer, ...Peer[]]
 
 const everybodyKnows = (cluster: Cluster, key: string, value: string | undefined, of: Peer) => () =>
@@ -607,7 +607,8 @@ t.test('messages are routed over datagrams or connections', async (t) => {
     const cluster = Cluster.formed(2)
     cluster.run(9_000)
     cluster.udp = false
-    // Three exchanges get no response. Without them, it would take ten seconds until an observer is asked for an echo.
+    // Each write triggers an anti-entropy exchange, and three exchanges get no response. Without them, the peer would
+    // take ten seconds to test the datagram path by asking an observer for an echo.
     for (let i = 0; i < 6; i++) {
       cluster.peers[0]!.set('a', `${i}`)
       cluster.run(1_000)

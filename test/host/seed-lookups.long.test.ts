@@ -19,8 +19,9 @@ async function unites(service: Service): Promise<boolean> {
 }
 
 /**
- * Starts a cluster and returns whether it converges. Of every four random seeds, two start all peers concurrently, one
- * staggers them in random order as the seed list grows, and one starts them in a partition.
+ * Starts a cluster and returns whether it converges. The random seed selects the scenario: in half of the runs, all
+ * peers start concurrently; in a quarter, they start one by one while the seed list grows; and in a quarter, they start
+ * in a partition.
  */
 async function start(size: number, kind: string, seed: number): Promise<boolean> {
   const service = new Service(0, seed)

@@ -43,7 +43,7 @@ t.test('an address that is no longer listed is not dialed, but its peer stays a 
   await service.run(1_000)
   service.list(0, 1)
   await service.run(6_000)
-  // Empty the list so that the fourth peer can join only if one of the others still dials it.
+  // Remove all DNS records, so that the fourth peer can join only if one of the others still dials it.
   service.list()
   service.start(3)
   await service.run(11_000)

@@ -151,7 +151,7 @@ t.test('an unknown or expired token returns 404', async (t) => {
   work.serve('job', (n: number) => n, { durable: true })
   await work.outcome(token)
   t.match(await ask(peer, `/jobs/${token}`), { status: 200, json: 1 })
-  // Expired outcomes are removed only when something else is written.
+  // Expired results are removed only when the queue is written to, so keep running other jobs.
   for (let status = 200; status !== 404;) {
     await work.outcome(await work.enqueue('job', 2))
     status = (await ask(peer, `/jobs/${token}`)).status

@@ -26,8 +26,8 @@ async function gatewayFor(
     isLocal: true,
     ...limits,
   })
-  // Hand the socket over only after its first bytes, as the peer's listener does, so that no gateway timeout can expire
-  // before they are read.
+  // Pass the socket to the gateway only after its first bytes arrive, as a real peer does. Otherwise, a short gateway
+  // timeout could expire before the request is read.
   const server = createServer((socket) => socket.once('data', (head) => gateway.accept(socket.pause(), head)))
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -150,7 +150,8 @@ t.test('incomplete headers time out with status 408', async (t) => {
 
 t.test('a client that is rejected mid-upload still receives the response', async (t) => {
   const gateway = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
-  // The gateway discards a rejected body only for a limited time, which a busy machine could exceed.
+  // Use fake timers, because the gateway reads and discards a rejected body only for a limited time, which a busy
+  // machine could exceed.
   virtualTime(t)
   for (const length of ['Content-Length: 33554432', 'Transfer-Encoding: chunked']) {
     const socket = connect(gateway.port, '127.0.0.1')

@@ -6,7 +6,7 @@ import { encodeValue } from '../../lib/common/codec/values.js'
 
 type Standing = Pick<PeerView, 'state' | 'incarnation'>
 
-/** Creates a member list with fake cluster state and a fake clock. */
+/** Creates a `MemberView` with fake cluster state and a fake clock. */
 function viewOf(seeds: readonly string[]) {
   const clock = { now: 1_000 }
   const standings = new Map<string, Standing>([['127.0.0.1:1', { state: 'alive', incarnation: 7 }]])

@@ -10,9 +10,14 @@ import { prepareSandbox } from './fixtures/sandbox.js'
 
 const [logs = '', release = '', pattern = ''] = process.argv.slice(2)
 
-/** How long a fault lasts: enough for the DNS cache to expire (30 s), and then for a readiness probe to fail (6 s). */
+/**
+ * How long an injected fault lasts. This is enough for the DNS cache to expire (30 s), and then for a readiness probe
+ * to fail (6 s).
+ */
 const faultMs = 45_000
-/** From this age on, a lone peer stays ready when a single seed rejects it. */
+/**
+ * Once a peer has run for this long, it stays ready if a single seed rejects it, even if it is the only cluster member.
+ */
 const establishedMs = 30_000
 const wrongKey = 'not-the-key-of-this-cluster'
 
@@ -22,7 +27,7 @@ await startControlPlane()
 
 await scenario(
   'a lone pod that was rejected in its first 30 s recovers',
-  // The rejection has to come within 30 s, so this runs alone and without a DNS cache.
+  // The rejection has to happen within 30 s, so this scenario runs before the others and without a DNS cache.
   { namespace: 'young', manifest: manifests.single, cachesDns: false },
   async (t, app) => {
     const healthy = app.running[0]!
@@ -103,7 +108,8 @@ scenario('a rollout pauses during a DNS outage', { namespace: 'dns-outage' }, as
   await app.kubectl('rollout restart deployment/my-app')
   await until(() => app.running.some((container) => !old.includes(container) && container.ageMs > faultMs))
   t.strictSame(namesOf(app.serving), namesOf(old), 'only the old pods serve')
-  // The waiting pod can become ready just before its next lookup, so this scenario allows empty reads.
+  // The new pod can become ready just before its next DNS lookup, while it still has no data. This scenario therefore
+  // doesn't check `emptyReads`.
   app.dns.start()
   await app.rolledOut()
   checkReplaced(t, app, old)
@@ -128,7 +134,8 @@ scenario(
 
 scenario('shared data survives the deletion of all pods', { namespace: 'delete-all' }, async (t, app) => {
   const old = app.running
-  // Longer than the drain of server.js (5 s), so that only preStop keeps the old pods running long enough.
+  // Delay new pods for longer than server.js takes to drain (5 s), so that only the `preStop` hook keeps the old pods
+  // running long enough.
   app.kubelet.startDelayMs = 8_000
   await app.kubectl('delete pod --all')
   await app.rolledOut()
@@ -154,7 +161,8 @@ scenario('shared data survives a migration to the StatefulSet', { namespace: 'mi
   const old = app.running
   await app.apply(manifests.statefulSet)
   await until(() => app.serving.length === 6)
-  // The sandbox has no garbage collector, which would remove the pods of a deleted Deployment.
+  // Scale the Deployment down instead of deleting it, because the sandbox has no Kubernetes garbage collector to remove
+  // its pods.
   await app.kubectl('scale deployment/my-app --replicas=0')
   await until(() => app.running.length === 3)
   checkReplaced(t, app, old)

@@ -8,10 +8,13 @@ import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
 const maxSharedBytes = 1 << 16
-/** Long enough for a peer to join and run its delayed check for share growth. */
+/** Long enough for a peer to join and then run its delayed check on the growth of counter shares. */
 const checkMs = 6_000
 
-/** Starts a cluster and collects its warnings about counter shares. A fifth of `maxSharedBytes` is about 106 shares. */
+/**
+ * Starts a cluster and collects its warnings about counter shares. With the `maxSharedBytes` used here, about 106
+ * shares take up a fifth of the limit.
+ */
 async function start(peers: number, options: TelepathineOptions = {}, seed = 1) {
   const warnings: string[] = []
   const logger = { warn: (line: string) => line.includes('shares') && warnings.push(line), info() {} }

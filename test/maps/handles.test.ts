@@ -15,7 +15,7 @@ const storeOf = (peer: Telepathine) =>
   (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables
 const tablesOf = (peer: Telepathine): string[] => [...storeOf(peer).all()].map(({ name }) => name).filter(Boolean)
 
-/** Passes a handle to `use`, and returns only a weak reference to it. */
+/** Passes a handle (a map, counter or presence object) to `use`, and returns only a weak reference to it. */
 function used<T extends object>(get: () => T, use: (handle: T) => unknown): WeakRef<T> {
   const handle = get()
   use(handle)

@@ -76,7 +76,7 @@ t.test(
     const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
     const users = b.presence('users')
     t.equal(users.size, 0)
-    // Use more entries than a single slice can remove.
+    // Use more entries than can be removed in one event loop iteration.
     const count = thresholds.sliceSteps * 2 + 10
     for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
     const [first, second] = [users.track('u0'), users.track('u0')]

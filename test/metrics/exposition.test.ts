@@ -296,8 +296,9 @@ t.test('the Grafana dashboard uses every metric, and only metrics and labels tha
       seen.add(family?.name ?? '')
       const known = ['job', 'instance', 'le', 'quantile', ...(family?.labels ?? [])]
       const used = [...matchers.matchAll(/(\w+)\s*(?:=~|!~|!=|=)\s*"/g)].map(([, label = '']) => label)
-      // Counters are joined with the creation time per scrape target before the outer aggregation, so the creation time
-      // doesn't need the grouping labels.
+      // Some queries join a counter with the creation time metric on `job` and `instance`, and only then aggregate the
+      // result. The labels in their `by (...)` clause come from the counter, so don't require them on the creation time
+      // metric.
       const isJoined = name === 'telepathine_creation_time_seconds' && expr.includes('on (job, instance)')
       const grouped = [...expr.matchAll(/\bby \(([^)]*)\)/g)].flatMap(([, labels = '']) => labels.split(/,\s*/))
       for (const label of isJoined ? used : [...used, ...grouped]) {

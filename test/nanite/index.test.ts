@@ -378,7 +378,7 @@ t.test('an agent that is shutting down finishes running requests and rejects new
     .agent(0)
     .stop()
     .then(() => (isStopped = true))
-  // This request is sent before the mapper can know that the agent is shutting down.
+  // This request is sent before the mapper has learned that the agent is shutting down.
   const surprised = cluster.ask('/mock/echo', 'new', { selector: () => first })
   await cluster.sim.run(1_000)
   t.strictSame(surprised.outcomes[0]?.job.missing, [{ agent: first, reason: 'ERR_DRAINING' }])

@@ -13,7 +13,8 @@ for (const { version, commit } of mixedClusterReleases) {
   const load = (path: string): Promise<object> => import(pathToFileURL(join(folder, 'dist/lib', path)).href)
   const released = { ...(await load('index.js')), ...(await load('nanite/index.js')) } as typeof present
 
-  // A mapper from an earlier release drops pushes that exceed the agent's capacity, so it sends fewer.
+  // The test sends fewer pushes from an earlier release's mapper, because it drops those that exceed the agent's
+  // capacity.
   for (const [role, ofAgent, ofMapper, count] of [
     ['an agent', released, present, 2_000],
     ['a mapper', present, released, 1_000],

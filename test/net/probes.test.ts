@@ -1,6 +1,6 @@
 /**
- * Tests the probes that check whether an unresponsive peer may still be running, including behind a proxy that accepts
- * a connection before connecting to its backend.
+ * Tests the TCP probes that check whether an unresponsive peer may still be running. The peer may be behind a proxy,
+ * which accepts a connection even if its backend is down.
  */
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
@@ -12,7 +12,10 @@ import { SocketTransport } from '../../lib/net/sockets.js'
 import type { OpenOptions } from '../../lib/net/transport.js'
 import { message, RecordingTransport } from './fixtures/recording-transport.js'
 
-/** A timeout much longer than any stall, for probes that must end because the connection closes. */
+/**
+ * A connection timeout much longer than any stall, so that a probe can end only because its connection closes, not
+ * because it times out.
+ */
 const patient = { dialTimeoutMs: 600_000 }
 
 async function openTransport(t: Test, limits: Partial<SocketLimits>, options: Partial<OpenOptions> = {}) {

@@ -218,7 +218,7 @@ t.test('a connection that becomes redundant during its TLS handshake is not repo
       [near, far].map((socket) => new Promise((resolve) => socket.on('error', () => {}).on('close', resolve))),
     )
     near.pipe(far)
-    // Hold back the response from `b` until its own outgoing connection is established.
+    // Delay `b`'s handshake response until `b` has established its own connection to `a`.
     await once(far, 'readable')
     b.transport.keep([a.name])
     await b.until('frame')
@@ -243,7 +243,7 @@ t.test('when two peers connect to each other simultaneously, both keep the same 
     a.transport.sendFrame(b.name, message('a'))
     b.transport.sendFrame(a.name, message('b'))
     await Promise.all([a.until('frame'), b.until('frame')])
-    // The redundant connection is closed within a few round trips on the other one.
+    // Exchange a few round trips, which gives the transports time to close the duplicate connection.
     for (let i = 0; i < 5; i++) {
       a.transport.sendFrame(b.name, message(`ping ${i}`))
       await b.until('frame', ({ text }) => text === `ping ${i}`)
@@ -368,8 +368,8 @@ t.test('linkUp fires again if a peer reconnects much later, because frames may h
   const peer = { ...hello, name: '127.0.0.2:9' }
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
   await a.until('linkUp', ({ peer }) => peer === '127.0.0.2:9')
-  // Simulate a stall of this process, during which the other peer drops the connection. Its new connection is read
-  // before the old one's close.
+  // Simulate a stall of this process, during which the other peer reconnects. The transport sees the new connection
+  // before it sees the old one close.
   const now = performance.now.bind(performance)
   const later = stub(performance, 'now').callsFake(() => now() + 2_000)
   t.teardown(() => later.restore())
@@ -378,7 +378,8 @@ t.test('linkUp fires again if a peer reconnects much later, because frames may h
   t.equal(a.all('linkUp').length, 2)
 })
 
-// Only Linux delivers loopback packets synchronously, which guarantees that the close arrives together with the hello.
+// The next test needs a connection's hello message and its close to arrive together. Only Linux guarantees this,
+// because it delivers loopback packets synchronously.
 const onLinux = { skip: process.platform !== 'linux' }
 
 t.test('a queued frame is not written to an incoming connection that the peer has abandoned', onLinux, async (t) => {
@@ -568,7 +569,7 @@ t.test('/proc/self/net/tcp is read only after a request for a response has gone 
 t.test('a connection is not replaced as long as the peer responds', async (t) => {
   const { a, b, relay } = await relayed(t)
   b.onFrame = (bytes) => {
-    // The second byte marks the frame as an echo, which needs no response.
+    // The second byte marks this frame as an echo message, the only kind that needs no response.
     if (bytes[0] === 0x3f) b.transport.sendFrame(a.name, [Buffer.from([0x74, 1, 2])])
   }
   let asked = 0

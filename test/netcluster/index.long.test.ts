@@ -24,7 +24,8 @@ async function original(t: Test, name: string, args: readonly string[], runtime:
 t.test('the examples from the original netcluster README run unchanged', async (t) => {
   const runtime = await socketFolder(t)
   const config = join(runtime, 'config.json')
-  // The script parses plain JSON. Without `connecttonet: false`, it would join this machine's network.
+  // Converts the config to plain JSON, which is all that the script can parse. `connecttonet: false` keeps the server
+  // off this machine's network.
   const commented = await readFile(join(seed, 'config.json'), 'utf8')
   await writeFile(config, JSON.stringify({ ...JSON5.parse<object>(commented), connecttonet: false }))
   const server = await original(t, 'server', [config], runtime)

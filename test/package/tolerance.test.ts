@@ -22,7 +22,10 @@ interface Scene {
   readonly b: Telepathine
 }
 
-/** A call that an earlier release accepted, and the warning that it now causes. The call checks its own effect. */
+/**
+ * A call that an earlier release accepted, and the warning that it now causes, if any. The `call` function makes its
+ * own assertions about the result.
+ */
 type Row = readonly [name: string, warning: RegExp | undefined, call: (scene: Scene) => unknown]
 
 async function timer({ t, world, a }: Scene, method: 'after' | 'every', ms: unknown, expected: number[]) {

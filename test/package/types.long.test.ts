@@ -1,4 +1,6 @@
-/** Covers what compiling the `types` directory with `npm run types` can't check. */
+/**
+ * Type tests that `npm run types` can't cover by compiling the `types` directory, such as the text of compiler errors.
+ */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
@@ -13,8 +15,8 @@ t.setTimeout(fileTimeoutMs)
 const folder = join(import.meta.dirname, 'types')
 
 /**
- * Compiles files in the `types` directory, and returns the errors for each. Files whose content is given exist only in
- * memory.
+ * Compiles files in the `types` directory, and returns the errors for each. If `files` provides a file's content, that
+ * file exists only in memory.
  */
 function messages(files: ReadonlyMap<string, string | undefined>, sources = projectRoot): Map<string, string[]> {
   const { config } = ts.readConfigFile(join(folder, 'tsconfig.json'), ts.sys.readFile) as { config: object }

@@ -1,6 +1,6 @@
 /**
- * Runs the queue contracts against each broker, starting each server only once. Server failures are covered by each
- * engine's own tests.
+ * Runs the contract tests, which all queue engines share, against each broker. Each server is started only once. Server
+ * failures are covered by each engine's own tests.
  */
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
@@ -50,8 +50,8 @@ t.test('JetStream satisfies the queue contracts', { skip: missing('nats-server')
   const nc = await connect({ servers: server.url })
   t.teardown(() => nc.close())
   const { streams } = await jetstreamManager(nc)
-  // Simulates the expiry of an outcome, which normally takes a minute. First waits for the job to leave its stream,
-  // which happens once its failure has been propagated.
+  // Simulates the expiry of a job's outcome, which normally takes a minute. It first waits for the job to be removed
+  // from the job stream, which happens once a failure has been propagated to the dependent jobs.
   const forget = async (token: string): Promise<void> => {
     const filter = { subjects_filter: `telepathine.job.*.${token}` }
     await until(async () => (await streams.info('telepathine_jobs', filter)).state.subjects === undefined)

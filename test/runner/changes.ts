@@ -1,6 +1,6 @@
 /**
- * Selects the parts of `.ci/deep` that are affected by changed files. When run as a program, it reads NUL-terminated
- * paths from stdin.
+ * Selects the parts (named groups of checks) of the `.ci/deep` script that are affected by changed files. When run as a
+ * program, it reads NUL-terminated paths from stdin.
  */
 import { text } from 'node:stream/consumers'
 import { getSuiteFiles, hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
@@ -9,13 +9,17 @@ const packagingParts = 'archive laptop guides bundlers projects runtimes'
 const protocolParts = 'long seeds search simulation cost fuzz releases upgrade network kubernetes'
 const socketParts = `${protocolParts} nodes laptop runtimes programs guides-package compression`
 const durableParts = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
-/** The parts that run code from the guides, including behind proxies, in the browser and with each queue driver. */
+/**
+ * The `.ci/deep` parts that run code from the guides, including behind proxies, in the browser and with each queue
+ * driver.
+ */
 const guideParts = 'guides-package programs-examples network browser postgres-engine long-others projects laptop cases'
 const layerParts = 'long-others programs guides-package runtimes'
 
 /**
- * The affected parts, by path prefix. The first matching row applies, and a path without a match affects all parts. A
- * source directory also affects the parts that run its own tests.
+ * The `.ci/deep` parts that a changed file affects, by path prefix. The first matching prefix applies, and a path
+ * without a match affects all parts. A change in a source directory also affects the parts that run that directory's
+ * tests.
  */
 export const partsByPath: Readonly<Record<string, string>> = {
   'lib/gossip/': protocolParts,
@@ -56,7 +60,10 @@ export const partsByPath: Readonly<Record<string, string>> = {
   '.github/': '',
 }
 
-/** The parts that rerun test files against other versions of a program or against the built package, by path prefix. */
+/**
+ * The `.ci/deep` parts that rerun test files against other software versions or against the built package, by path
+ * prefix.
+ */
 export const rerunPartsByPath: Readonly<Record<string, string>> = {
   'test/queue/postgres/': 'postgres-routes postgres-newest-engine',
   'test/cluster/postgres.': 'postgres-newest',
@@ -75,7 +82,7 @@ export function getAffectedParts(paths: readonly string[]): string[] {
     const start = Object.keys(partsByPath).find((each) => path.startsWith(each))
     if (start === undefined) return 'all'
     const ownTests = tests.filter((file) => file.startsWith(`test/${start.replace(/^lib\//, '')}`))
-    // A long case in any directory may use this code.
+    // Slow tests defined with `long()` can use library code from any directory, so always include their suite.
     const cases = /^(lib|simulation)\//.test(path) ? ['cases'] : []
     return [...partsByPath[start]!.split(' '), ...ownTests.flatMap(suitesOf), ...cases]
   })

@@ -1,6 +1,6 @@
 /**
  * Makes every socket transport in this process request compression, unless a test sets `compress` itself. All frames
- * are then eligible, including calls and broadcasts, because few tests cause a repair that is large enough to be
+ * are then eligible, including calls and broadcasts, because few tests cause a bulk transfer that is large enough to be
  * compressed.
  *
  * `transpile/loader.mjs` loads this file during `run.ts --compress`.

@@ -1,4 +1,7 @@
-/** Runs the `.ci` scripts in a small repository, with stub parts that only report that they ran. */
+/**
+ * Runs the `.ci` scripts in a small repository. The CI jobs, which the scripts call parts, are stubs that only report
+ * that they ran.
+ */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -7,7 +7,7 @@ export const fileMarker = 'file: '
 const missingDependencyPrefix = 'LEFT OUT'
 
 export interface Failure {
-  /** The file, the enclosing tests and the assertion. */
+  /** The path to the failure, made up of the test file, the enclosing tests and the assertion. */
   readonly name: string
   /** The diagnostics that tap printed. */
   readonly details: string[]
@@ -56,8 +56,8 @@ export class Report {
     } else if (/^1\.\.[1-9]/.test(line)) {
       this.#hasPlan = true
     } else if (this.#hasPlan && /^\w*Error\b/.test(line)) {
-      // A teardown on the root test makes tap end as soon as it is idle. Later tests then don't run, yet the exit code
-      // is 0.
+      // Treat an error printed after the final TAP plan as a failure. A teardown on the root test makes tap end as soon
+      // as it is idle, so later tests don't run, yet the exit code is 0.
       this.#lastFailure = { name: this.#nameOf(line), details: [] }
       this.failures.push(this.#lastFailure)
     } else if (/^(not )?ok \d/.test(text)) {
@@ -80,7 +80,8 @@ export class Report {
     const [, reason] = /(?:^| )# SKIP\b ?(.*)/.exec(message) ?? []
     this.#lastFailure = undefined
     if (reason !== undefined) {
-      // A run of the long cases filters out the quick tests in the same files. Don't count those as skipped.
+      // When only the slow tests defined with `long()` run, the quick tests in the same files are filtered out. Don't
+      // count those as skipped.
       if (reason !== 'filter: only') this.skipped++
       if (reason.startsWith(missingDependencyPrefix)) this.leftOut.push(this.#nameOf(message))
     } else if (text.startsWith('ok')) {

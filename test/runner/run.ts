@@ -1,14 +1,21 @@
 /**
- * Runs suites and test files side by side. Ends with the ten slowest files, the names of the failures, and the counts.
+ * Runs suites and test files in parallel, then prints the ten slowest files, the names of the failures, and the totals.
  *
- *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] [--compress] <argument>…
+ * ```
+ * node --import tsx test/runner/run.ts [--jobs 3] [--complete] [--compress] <argument>…
+ * ```
  *
- * An argument is a suite, a test file, a directory, a source file, or part of a test's path; see `selection.ts`.
- * The suite `cases` has the long cases in files of quick tests; `long` includes it.
- * The suite `web` repeats the quick tests and long cases of the store adapters.
- * The suite `compression` repeats the tests that use real sockets. It is meant for `--compress`, which forces
- * compression on, and fails unless that saves bytes without encryption, with a network key and with certificates.
- * With `--complete`, a test that is left out for want of a program fails. All output stays in `.tap/logs`.
+ * An argument is a suite, a test file, a directory, a source file, or part of a test's path (see `selection.ts`).
+ *
+ * - The `cases` suite runs the slow tests that are defined with `long()` in files of quick tests. The `long` suite
+ *   includes it.
+ * - The `web` suite reruns the store adapters' quick and slow tests.
+ * - The `compression` suite reruns the tests that use real sockets. It is meant for `--compress`, which forces
+ *   compression on, and fails unless that saves bytes in each mode: unencrypted, with a network key and with
+ *   certificates.
+ *
+ * With `--complete`, a test that is skipped because a program is missing is treated as a failure. All output is saved
+ * in `.tap/logs`.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -46,8 +53,8 @@ interface Job {
 }
 
 /**
- * V8 flags for short runs. Quick tests finish before inlining pays off, and the other jobs leave no spare core for
- * garbage collection.
+ * V8 flags that speed up short runs. Quick tests finish before inlining pays off, and the other test processes leave no
+ * spare core for background garbage collection.
  */
 const shortRunV8Flags = [
   '--no-turbo-inlining',
@@ -58,19 +65,19 @@ const shortRunV8Flags = [
 ]
 /** Maximum number of failures per process that are printed with diagnostics. */
 const maxDetailedFailures = 10
-/** The maximum number of omitted long test files to list. */
+/** Maximum number of file names to print when long tests match an argument but aren't run. */
 const maxListedFiles = 10
 const logDir = '.tap/logs'
 
 const { values: options, positionals } = readArguments()
 const names = positionals.length > 0 ? positionals : ['quick']
-// Quick tests run two processes per core, because half of them mostly wait, whereas long tests spawn their own
-// processes. The total is capped because `freePorts` has only twelve port ranges.
+// Run two processes per core for quick tests, because half of them mostly wait, but only one for long tests, which
+// spawn their own processes. The total is capped because `freePorts` has only twelve port ranges.
 const processesPerCore = names.join() === 'quick' ? 2 : 1
 const slots = Number(options.jobs ?? Math.min(availableParallelism() * processesPerCore, 8))
 if (!Number.isInteger(slots) || slots < 1) exitWithUsageError(`--jobs must be a positive integer, got ${options.jobs}`)
 
-// npm runs scripts in the project root, and records where it was called.
+// npm runs scripts in the project root, and puts the directory that it was called from in `INIT_CWD`.
 const callerDir = process.env['INIT_CWD'] ?? process.cwd()
 process.chdir(projectRoot)
 mkdirSync(logDir, { recursive: true })
@@ -112,7 +119,10 @@ function exitWithUsageError(message: string): never {
   process.exit(2)
 }
 
-/** Returns the jobs for the suites among the arguments, followed by those for the files that the others select. */
+/**
+ * Returns the jobs for the command-line arguments: first for the suites, and then for the test files that the remaining
+ * arguments select.
+ */
 function jobsForArguments(): Job[] {
   const suiteJobs = names.map((name) => jobsForSuite(name))
   const selections = names

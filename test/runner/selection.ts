@@ -4,7 +4,7 @@ import { join, posix, relative, resolve, sep } from 'node:path'
 import { isLong, testFiles, projectRoot } from './suites.js'
 
 export interface Selection {
-  /** Files that get a process of their own, which also runs their long cases. */
+  /** Files that each run in their own process, including any slow tests that they define with `long()`. */
   readonly separate: readonly string[]
   /** Files whose quick tests share a process. */
   readonly shared: readonly string[]
@@ -33,7 +33,8 @@ export function selectTests(argument: string, cwd = projectRoot): Selection | un
 function findPath(argument: string, cwd: string): string | undefined {
   if (argument === '') return undefined
   const name = argument.replaceAll('\\', '/')
-  // Import specifiers end in `.js`, and `npm test` lists files relative to the root.
+  // Also try the `.ts` extension, because import specifiers end in `.js`, and the project root, because `npm test`
+  // prints paths relative to it.
   const names = [name, name.replace(/\.js$/, '.ts'), `${name}.ts`]
   const found = [cwd, projectRoot].flatMap((base) => names.map((each) => resolve(base, each))).find(exists)
   return found && relative(projectRoot, realpathSync.native(found)).replaceAll(sep, '/')

@@ -2,7 +2,8 @@ import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { spawnShell } from '../fixtures/shell.js'
 
-// This matters because a guide's command is considered started as soon as its shell prints anything.
+// Shell startup files must not print anything, because the docs tests assume that a command has started as soon as
+// there is any output.
 t.test('a shell prints only the output of its commands', { skip: process.platform === 'win32' }, async (t) => {
   const home = t.testdir({ '.bashrc': 'echo settings', '.zshrc': 'echo settings' })
   for (const hasInput of [true, false]) {

@@ -101,7 +101,7 @@ export function groupByProcess(files: readonly string[]): [name: string, dirs: s
     .filter(([, dirs]) => dirs.length > 0)
 }
 
-/** Whether a file of quick tests imports `test/fixtures/long.ts`. */
+/** Whether a file of quick tests also defines slow tests, which it does by importing `test/fixtures/long.ts`. */
 export function hasLongCases(file: string): boolean {
   return /^import .*\/long\.js'$/m.test(readFileSync(join(projectRoot, file), 'utf8'))
 }
@@ -135,8 +135,8 @@ export function getTopLevelDir(file: string): string {
 }
 
 /**
- * Returns the part that reruns a file against all releases, or undefined if the file doesn't test against the latest
- * release.
+ * Returns the `.ci/deep` part that reruns a test file against all earlier releases. Returns undefined unless the file
+ * tests mixed-version clusters, which by default only use the latest release.
  */
 export function releaseSuiteOf(file: string): string | undefined {
   if (!/^import \{[^}]*\bmixedClusterReleases\b/m.test(readFileSync(join(projectRoot, file), 'utf8'))) return undefined
@@ -144,7 +144,7 @@ export function releaseSuiteOf(file: string): string | undefined {
 }
 
 /**
- * Returns the tests that the `compression` part reruns with compression forced on. Tests of the `compress` option
+ * Returns the test files that the `compression` suite reruns with compression forced on. Tests of the `compress` option
  * itself are excluded, because they check its default.
  */
 function socketFiles(): string[] {

@@ -7,23 +7,30 @@ const keys = ['a', '鍵', 'b', 'größe', 'c']
 
 type WorkloadTrait = 'burst' | 'large' | 'nested' | 'lifetime' | 'delete' | 'react'
 
-/** Generates the random commands that programs run. */
+/** Generates the random commands that the test programs run. */
 export class CommandGenerator {
   readonly #world: World
   readonly #random: Random
   readonly #slowness: number
   /**
-   * How many more entries and bytes bursts may write. This is limited because each write costs CPU time on every peer.
+   * How many more entries and bytes the plan's commands may write. This is limited because each write costs CPU time on
+   * every peer.
    */
   readonly #budget: { entries: number; bytes: number }
   readonly #lifetimesMs: readonly number[]
   readonly #calls: CallGenerator
   #keyPrefixCount = 0
-  /** The probability of each trait in this run, which is 0 if the trait is disabled. */
+  /**
+   * The probability of each workload trait, such as bursts or large values, in this run. It is 0 if the trait is
+   * disabled.
+   */
   readonly #chances: Record<WorkloadTrait, number>
-  /** There are only a few keys, so that writes conflict. */
+  /** The keys that commands write. There are only a few, so that writes conflict. */
   readonly #keys: readonly string[]
-  /** `setDefault` commands use a separate generator, so that adding them doesn't change a seed's other steps. */
+  /**
+   * The random generator and probability for `setDefault` commands. The generator is separate so that adding these
+   * commands doesn't change the other steps that a seed produces.
+   */
   readonly #defaults: { readonly random: Random; readonly chance: number }
 
   constructor(world: World, peers: number, random: Random) {
@@ -51,8 +58,8 @@ export class CommandGenerator {
   }
 
   /**
-   * Sometimes returns a `setDefault` command, either for a key that other commands also write or for one that only gets
-   * defaults.
+   * Randomly returns either undefined or a `setDefault` command. Its key is either one that other commands also write,
+   * or `id`, which only ever gets default values.
    */
   default(): Command | undefined {
     const { random, chance } = this.#defaults
@@ -82,12 +89,12 @@ export class CommandGenerator {
   }
 
   /**
-   * Returns commands that fill part of a peer's state limit, or exceed it. They may then delete those keys and write
-   * others.
+   * Returns commands that write enough data to use part of a peer's `maxStateBytes`, or to exceed it. They may then
+   * delete those keys and write others.
    */
   fill(): Command[] {
     const space = this.#oneOf('keys', 'maps' as const)
-    // Only the runs with millions of entries fill the default limit.
+    // Cap the size at 1 MiB, because filling the default limit is left to the tests with millions of entries.
     const maxStateBytes = Math.min(1 << 20, this.#oneOf(...this.#world.profiles).maxStateBytes)
     const size = Math.ceil(Math.min(1_000, maxStateBytes >> 8) * this.#oneOf(0.05, 1))
     const wanted = Math.ceil((this.#oneOf(0.4, 0.9, 1.2) * maxStateBytes) / (size + 100))

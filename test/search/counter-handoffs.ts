@@ -2,7 +2,10 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import type { Plan, StartStep, Step } from './plan.js'
 import { countMachines, runningAfter, settle } from './rewrite.js'
 
-/** This many peers plus one successor fit within the lowest `maxPeers` option that a plan can have. */
+/**
+ * Maximum cluster size for these rounds. This many peers plus one replacement fit within the lowest `maxPeers` option
+ * that a plan can have.
+ */
 const maxPeers = 5
 
 interface HandoffOptions {
@@ -11,8 +14,8 @@ interface HandoffOptions {
 }
 
 /**
- * Generates final rounds in which processes increment the counter just before they stop, and as soon as they have
- * joined.
+ * Generates extra rounds for the end of a plan, in which peers are replaced. Each old peer increments the counter just
+ * before it stops, and its replacement does so as soon as it has joined.
  */
 export class CounterHandoffGenerator {
   readonly #basePlan: Plan
@@ -35,7 +38,7 @@ export class CounterHandoffGenerator {
       this.#addSteps(this.#createStartStep(this.#oneOf(...this.#getRunningPeers())), { op: 'ready' })
     if (this.#steps.length > 0) this.#addSteps(settle)
     const faultChance = this.#options.hasNetworkFaults ? this.#oneOf(0, 0.5, 1, 1) : 0
-    // Kills are rare, because each one makes the expected total less exact for the rest of the run.
+    // Kills are rare, because each one widens the range of acceptable counter totals for the rest of the run.
     const killChance = this.#oneOf(0, 0, 0.3)
     for (let rounds = this.#oneOf(1, 3); rounds > 0; rounds--) {
       for (let left = this.#oneOf(2, 4); left > 0; left--) this.#replacePeer(faultChance, killChance)
@@ -66,13 +69,16 @@ export class CounterHandoffGenerator {
     if (randomChance(this.#random, 0.2)) this.#increment(successor)
     this.#addSteps({ op: 'ready' })
     this.#increment(successor)
-    // A peer that hasn't incremented the counter yet uses a spare writer ID.
+    // Sometimes increment on another peer too, because a peer's first increment can reuse a departed peer's writer ID.
     if (randomChance(this.#random, 0.3)) this.#increment(this.#oneOf(seed, other))
     if (how === 'overlap') this.#addSteps(this.#createShortWait(), end)
     if (faultChance > 0 && randomChance(this.#random, 0.5)) this.#addSteps({ op: 'heal' })
   }
 
-  /** Delays the leaving peer's last increments, so that its writer ID can overtake them on the way to machine `to`. */
+  /**
+   * Adds a fault that delays the leaving peer's last increments, so that machine `to` may learn that the peer's writer
+   * ID is free before it receives them.
+   */
   #delayIncrements(from: number, to: number): void {
     const bytesPerSecond = this.#oneOf(20_000, 100_000)
     this.#addSteps(
@@ -87,7 +93,10 @@ export class CounterHandoffGenerator {
     )
   }
 
-  /** Delays a joining peer's requests and then drops the broadcasts to it, so that its copy becomes outdated. */
+  /**
+   * Starts a peer with high latency on its requests, and then drops the broadcasts to it, so that the state it copies
+   * while joining becomes outdated.
+   */
   #startSlowly(joiner: StartStep, leaver: number): void {
     const machines = this.#getRunningPeers().map(({ machine }) => machine)
     const ms = this.#oneOf(100, 200)
@@ -99,14 +108,14 @@ export class CounterHandoffGenerator {
     }
   }
 
-  /** Waits for a few network hops, so that a join and a shutdown can overlap at any of their steps. */
+  /** Returns a step that waits for a few network hops, so that a join and a shutdown can overlap at any stage. */
   #createShortWait(hopMs = this.#basePlan.world.latencyMs[1]): Step {
     return { op: 'wait', ms: Math.round((2 + 5 * this.#random.unit()) * hopMs) }
   }
 
   /**
-   * Keeps the peer partitioned until its log may have dropped the increment, so that only anti-entropy can deliver it
-   * to the successor.
+   * Increments the counter on a partitioned peer. The partition lasts until the peer's log may have dropped the
+   * increment, so that only anti-entropy can deliver it to the peer's replacement.
    */
   #incrementWhilePartitioned(peer: StartStep): void {
     this.#addSteps({ op: 'partition', machines: [peer.machine] })

@@ -6,8 +6,8 @@ import { RejectableTransport } from './rejectable-transport.js'
 /** A transport that counts the failed connection attempts to each address, over a sliding window of `dialWindowMs`. */
 export class DialCountingTransport extends RejectableTransport {
   /**
-   * Called whenever an address's count reaches a new peak, with the time that those attempts spanned. Reporting every
-   * attempt would produce millions of reports in a 60-day run.
+   * Called whenever the number of failed attempts to an address reaches a new peak. `ms` is the time that those
+   * attempts spanned. Only peaks are reported, because a 60-day run makes millions of attempts.
    */
   onNewPeak: (address: string, count: number, ms: number) => void = () => {}
   /** The clock that is used to time the attempts. */

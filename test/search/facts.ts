@@ -3,11 +3,14 @@ import type { CallFactData } from './calls/facts.js'
 import type { Feature, Limits, NetworkStep, KeyScope } from './plan.js'
 import type { WriterIdEvent } from './writer-ids.js'
 
-/** An action or observation reported by a program or the operator. Facts are the model's only input. */
+/**
+ * An action or observation reported by a test program, or by the operator (the code that executes a plan). Facts are
+ * the only input to the model that checks the guarantees.
+ */
 export type Fact = FactData & {
   /** The time in milliseconds, on a clock that all processes share. */
   readonly at: number
-  /** The number of the reporting process, or 0 for the operator. */
+  /** The number of the process that reported the fact, or 0 if the operator did. */
   readonly by: number
 }
 
@@ -48,29 +51,35 @@ type OperatorFact =
       readonly looksUp: boolean
       readonly wasSilent: boolean
     }
-  /** The operator called `addPeer`. */
+  /** The test called `addPeer` on a peer. */
   | { readonly is: 'seeded' }
   | { readonly is: 'killed'; readonly silently: boolean }
   | { readonly is: 'stalled'; readonly ms: number }
   /**
-   * A network fault started. `names` lists one side of a partition, both ends of a link, or a machine that can't
-   * receive.
+   * A network fault started. Depending on `how`, `names` lists the peers on one side of a partition, the peers at both
+   * ends of a link, or the peer that can't receive.
    */
   | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
-  /** The network faults were removed. `from` is when the last message that a clogged link delayed will arrive. */
+  /** All network faults were removed. Messages that a `clog` step held back keep arriving until time `from`. */
   | { readonly is: 'healed'; readonly from: number }
   /** One of this process's connection attempts was rejected. */
   | { readonly is: 'turned away' }
-  /** `count` connection attempts to one address failed within `ms`, which is a new peak for a `dialWindowMs` window. */
+  /**
+   * `count` connection attempts to one address failed within `ms`. This is reported whenever the count within the last
+   * `dialWindowMs` reaches a new peak.
+   */
   | { readonly is: 'dialled'; readonly address: string; readonly count: number; readonly ms: number }
   | { readonly is: 'narrowed'; readonly mtu: number }
   | { readonly is: 'throttled'; readonly names: readonly string[]; readonly bandwidth: Bandwidth }
-  /** All processes have responded to one poll of the `catchUp` step. */
+  /** All processes have reported their state for one poll of a `catchUp` step. */
   | { readonly is: 'compared' }
   | { readonly is: 'skewed' }
-  /** The cluster has no faults and has stopped changing, and every process has reported its view. */
+  /** The cluster has no faults and has stopped changing, and every process has reported its state. */
   | { readonly is: 'settled' }
-  /** How often a real process crossed each threshold since its previous report. */
+  /**
+   * How often a real (not simulated) process exceeded each of the library's internal `thresholds` since its previous
+   * report.
+   */
   | { readonly is: 'crossed'; readonly counts: Readonly<Record<string, number>> }
   /** An exception occurred that would have terminated the process, or a wait timed out. */
   | { readonly is: 'broke'; readonly how: 'crash' | 'hang'; readonly message: string }
@@ -86,7 +95,7 @@ type MembershipFact =
   | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: PeerSnapshot }
   /** The peer emitted `start`. */
   | { readonly is: 'listening' }
-  /** A checksum of the process's view, used to detect whether it is still changing. */
+  /** A checksum of the process's {@link PeerSnapshot}, used to detect whether its state is still changing. */
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }
   | { readonly is: 'peer:stop'; readonly peer: string; readonly reason: string }
@@ -95,7 +104,7 @@ type MembershipFact =
   | { readonly is: 'unconfirmed'; readonly message: string }
   /** `stop()` warned that some writes didn't reach any peer. */
   | { readonly is: 'unshared' }
-  /** A handler threw on purpose. */
+  /** An event handler in the test program threw on purpose. */
   | { readonly is: 'threw' }
   /** The peer emitted `error`. `isOwn` is true if a handler threw that error on purpose. */
   | { readonly is: 'error'; readonly message: string; readonly isOwn: boolean }
@@ -110,7 +119,7 @@ type DataFact =
       readonly ttlMs: number
       /** The ID of the value that the writer read for this key just before writing. */
       readonly over: number | undefined
-      /** For a `setDefault` write, the time on the writer's clock. */
+      /** Only set for a `setDefault` write, to the time on the writer's clock. */
       readonly defaultAt?: number
     }
   /** `setDefault` returned. `over` and `read` are the value IDs that the caller read before and after the call. */
@@ -122,7 +131,10 @@ type DataFact =
       readonly read: number | undefined
     }
   | { readonly is: 'deleted'; readonly space: KeyScope; readonly key: string; readonly over: number | undefined }
-  /** A handler reported a key. `id` is undefined if the key was deleted or has expired. */
+  /**
+   * An event handler reported a change to a key. `id` identifies the new value, and is undefined if the key was deleted
+   * or has expired.
+   */
   | {
       readonly is: 'saw'
       readonly space: KeyScope
@@ -157,7 +169,7 @@ type DataFact =
   | { readonly is: 'silenced' }
   | { readonly is: 'added'; readonly amount: number }
 
-/** Everything that a program can read from its peer, with each value replaced by its ID. */
+/** Everything that a test program can read from its peer, with each value replaced by its ID. */
 export interface PeerSnapshot {
   readonly live: readonly string[]
   /** The per-peer keys by owner, including this peer's own. */

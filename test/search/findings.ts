@@ -6,10 +6,10 @@ export interface RuleFinding<Rule extends string> {
   readonly message: string
 }
 
-/** Counts one check of a rule, and records a finding if `holds` is false. */
+/** Counts one check of a rule, and records a violation (a finding) if `holds` is false. */
 export type RuleCheck<Rule extends string> = (rule: Rule, holds: boolean, at: number, message: () => string) => void
 
-/** Collects the first finding of each rule, and counts the checks. */
+/** Collects the first violation of each rule, and counts how often each rule was checked. */
 export class FindingCollector<Rule extends string> {
   readonly tally = new Tally()
   readonly #found = new Map<Rule, RuleFinding<Rule>>()

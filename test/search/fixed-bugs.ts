@@ -1,6 +1,7 @@
 /**
- * Bugs that are fixed in the current sources, but that an earlier release still has. Their switches apply only to
- * mixed-release runs, before those in `known-issues.ts`.
+ * Bugs that are fixed in the current sources, but that an earlier release still has. Each has a switch, which either
+ * removes the bug's trigger from a plan or disables the rule that it violates. These switches only apply to runs that
+ * include earlier releases. They are applied in this order, and before those in `known-issues.ts`.
  */
 import { mayFail } from './calls/plan.js'
 import { defaultLimits, type Plan, type StartStep, type Step } from './plan.js'
@@ -48,28 +49,34 @@ const removeRoutingKeys = commands((command) => {
 
 /** Bugs in releases up to 1.8.0. */
 export const discoveryBugs: Readonly<Record<string, Switch>> = {
-  /** A joining peer reports the end of its partial copy as the end of the log, so others treat later events as new. */
+  /**
+   * A joining peer reported the end of its partial copy as the end of the log, so other peers treated later events in
+   * that log as new.
+   */
   'concurrent-join-hears-old-events': 'concurrentJoin',
-  /** With signed logs, a forgotten peer only rejoins on direct contact, which is rare unless it is a neighbor. */
+  /**
+   * With signed logs, a forgotten peer could only rejoin through direct contact, which was rare unless it was a
+   * neighbor.
+   */
   'signed-peers-return-slowly': when(
     (plan) => plan.world.signed === true && peakProcessCount(plan.steps) > 5,
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.max(forgetAfterMS, defaultLimits.forgetAfterMS) })),
   ),
 }
 
-/** Bugs in releases up to 1.7.0. Both are in the receiver. */
+/** Bugs in releases up to 1.7.0. Both were in the receiving peer. */
 export const silentGapBugs: Readonly<Record<string, Switch>> = {
-  /** `joined()` resolves without the keys that their writer updated during the copy. */
+  /** `joined()` resolved without the keys that their writer had updated during the initial sync. */
   'joined-lacks-rewritten-keys': excuseInPastReleases('joinedHotKeys'),
-  /** A member doesn't count lost events if their sender started, or was forgotten, while the member was away. */
+  /** A peer didn't count lost events if their sender started, or was forgotten, while that peer was unreachable. */
   'member-misses-events-in-silence': excuseInPastReleases('eventCounted'),
 }
 
 /** Bugs in releases up to 1.5.0. */
 export const bugsThroughV15: Readonly<Record<string, Switch>> = {
   /**
-   * A peer that can't receive stays alive, or flaps. The switch cuts its links instead, which has the same effect but
-   * excuses the round.
+   * A peer that couldn't receive anything was still considered alive, or flapped. The switch replaces that fault with
+   * cut links, which have the same effect on the peer but exempt the round from the check.
    */
   'deaf-peer-stays-alive': steps((step, _, plan) => {
     if (step.op !== 'deafen') return step
@@ -80,15 +87,15 @@ export const bugsThroughV15: Readonly<Record<string, Switch>> = {
     return others.map(({ machine }): Step => ({ op: 'link', from: machine, to: step.machine, changes }))
   }),
   /**
-   * These releases need an MTU of up to 1,428, so they are exempted. Other peers must still relay their data within the
-   * small MTU.
+   * These releases needed an MTU of up to 1,428 bytes, so the switch exempts their machines from a small MTU. Other
+   * peers must still relay their data within the small MTU.
    */
   'batch-stuck-at-small-mtu': steps((step, _, plan) => {
     if (step.op !== 'narrow') return step
     const released = getPeersRunningAt(step, plan).filter(isPastRelease)
     return { ...step, spared: released.map(({ machine }) => machine) }
   }),
-  /** If a peer's digest of all logs doesn't fit in a datagram, it retries a missing seed without any delay. */
+  /** If a peer's digest of all logs didn't fit in a datagram, the peer retried a missing seed without any delay. */
   'seed-dialled-without-pause': when(
     releaseMayLoseSeed,
     steps((step) => (step.op === 'visit' ? [] : step)),
@@ -97,16 +104,20 @@ export const bugsThroughV15: Readonly<Record<string, Switch>> = {
 
 /** Bugs in releases up to 1.2.0. */
 export const bugsThroughV12: Readonly<Record<string, Switch>> = {
-  /** If a call ends while its handler is waiting for a slot or for its source, the handler hangs and leaks both. */
+  /**
+   * If a call ended while its handler was waiting for a slot or for its stream's source, the handler hung and leaked
+   * both.
+   */
   'cancelled-download-leaks-slot': 'callFrees',
-  /** A push that is still queued at its deadline or at shutdown is dropped without being reported. */
+  /** A push that was still queued at its deadline or at shutdown was dropped without being reported. */
   'accepted-pushes-vanish': 'pushRuns',
-  /** A call is lost if its worker or its caller blocks for several seconds. */
+  /** A call was lost if its worker or its caller blocked for several seconds. */
   'slow-handler-loses-its-result': 'callSurvives',
-  /** If chunks are lost when a connection drops, the stream continues with a gap. */
+  /** If chunks were lost when a connection dropped, the stream continued with a gap. */
   'stream-has-gap': 'streamWhole',
   /**
-   * A restarted seed doesn't wait for members to connect to it. It is complete but empty, so a deploy loses all data.
+   * A restarted seed didn't wait for members to connect to it. It considered itself fully synced while it was empty, so
+   * a deploy lost all data.
    */
   'restarted-seed-is-empty': steps((step, _, plan) => {
     if (step.op !== 'start' || step.seeds === 'name') return step
@@ -118,17 +129,17 @@ export const bugsThroughV12: Readonly<Record<string, Switch>> = {
     )
     return { ...step, seeds: [...new Set([...step.seeds, ...diallers])] }
   }),
-  /** A program can't distinguish a peer that founded a cluster from one that joined an existing cluster. */
+  /** An application couldn't tell whether its peer had founded a cluster or joined an existing one. */
   'founding-is-no-result': 'founding',
-  /** A peer that is rejected by its seeds considers itself complete after five seconds. */
+  /** A peer that was rejected by its seeds considered itself fully synced after five seconds. */
   'rejected-peer-is-complete': 'rejected',
-  /** `joined()` resolves before any other peer knows about the joining peer. */
+  /** `joined()` resolved before any other peer knew about the joining peer. */
   'donor-lacks-newcomer': 'donorKnows',
-  /** If there is no live peer, `stop()` drops the writes without a warning. */
+  /** If no other peer was alive, `stop()` dropped the peer's writes without a warning. */
   'lone-stop-is-silent': 'lastStop',
   /**
-   * A joining peer whose clock is behind receives earlier events that have `newcomers: false`. Seed 6067 finds this on
-   * 1.2.0.
+   * A joining peer whose clock was behind received earlier events that had `newcomers: false`. Random seed 6067
+   * reproduces this on 1.2.0.
    */
   'slow-clock-hears-old-event': when(
     hasCommand((command) => command.op === 'say' && !command.newcomers),
@@ -154,24 +165,24 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
     const started = plan.steps.slice(0, plan.steps.indexOf(step)).filter((each) => each.op === 'start')
     return { ...step, seeds: started.slice(-3).map(({ machine }) => machine) }
   }),
-  /** A deeply nested value is accepted, but no peer can read it. */
+  /** A deeply nested value was accepted, but no peer could read it. */
   'deep-value-lost': commands((command) =>
     'shape' in command && isNested(command) ? { ...command, size: Math.min(command.size, 30) } : command,
   ),
-  /** An entry that exceeds a receiver's limit blocks all later entries from the same writer. */
+  /** An entry that exceeded one of a receiver's size limits blocked all later entries from the same writer. */
   'lower-limit-blocks-log': limits((_, plan) => ({
     maxKeyBytes: limitRange(plan, 'maxKeyBytes')[0],
     maxValueBytes: limitRange(plan, 'maxValueBytes')[0],
     maxStateBytes: limitRange(plan, 'maxStateBytes')[0],
   })),
-  /** At `maxStateBytes`, the dispatcher throws from a timer. */
+  /** When a peer reached `maxStateBytes`, its dispatcher threw from a timer. */
   'full-state-crashes-worker': when(usesFeature('calls'), withDefaultStateLimit),
-  /** A tombstone continues to use its key's share of the state limit for a minute. */
+  /** A deleted key kept counting toward `maxStateBytes` for a minute, because of its tombstone. */
   'deleting-makes-no-room': when(
     hasCommand(({ op }) => op === 'delete' || op === 'untrack'),
     withDefaultStateLimit,
   ),
-  /** `stop()` drops any data that is waiting to be sent, including the leave message. */
+  /** `stop()` dropped any data that was waiting to be sent, including the leave message. */
   'stop-drops-last-writes': when(
     hasCommand(isBulky),
     noStopInHandlers,
@@ -180,13 +191,16 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
       return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
     }),
   ),
-  /** A graceful shutdown is reported as a failure if it follows a burst, or if other peers stop at the same time. */
+  /**
+   * A graceful shutdown was reported as a failure if it followed a burst of writes, or if other peers stopped at the
+   * same time.
+   */
   'stop-seems-failed': 'leave',
-  /** After a restart on the same address, `joined()` can take many seconds, or never resolve. */
+  /** After a restart on the same address, `joined()` could take many seconds, or never resolve. */
   'joined-slow-after-restart': 'joinTime',
-  /** Right after a second `start()`, writes throw `ERR_STOPPED`. */
+  /** Right after a second `start()`, writes threw `ERR_STOPPED`. */
   'write-after-restart-refused': steps((step) => (step.op === 'cycle' ? [step, wait(1)] : step)),
-  /** Data that a peer writes right after `start()` is reported with an empty `by` or `peer`. */
+  /** Data that a peer wrote right after `start()` was reported with an empty `by` or `peer` field. */
   'own-name-empty-at-start': when(
     usesFeature('presence', 'maps'),
     steps((step, round) => {
@@ -194,78 +208,84 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
       return step.op === 'run' && isStarting ? [wait(1), step] : step
     }),
   ),
-  /** Peers that crash at the same time are detected late. */
+  /** Peers that crashed at the same time were detected late. */
   'neighbours-noticed-late': steps((step, round) =>
     isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step,
   ),
-  /** If a peer stalls for over a minute, it takes just as long again to drop a peer that crashed in the meantime. */
+  /**
+   * If a peer stalled for over a minute, it then took just as long again to detect a crash that had happened during the
+   * stall.
+   */
   'sleeper-keeps-dead-peer': when(
     (plan) => plan.steps.some(isCrash),
     limitStalls(() => 30_000),
   ),
-  /** After a stall, a peer relays the keys and events of a peer that the others have already forgotten. */
+  /** After a stall, a peer relayed the keys and events of a departed peer that the others had already forgotten. */
   'sleeper-passes-on-old-keys': when(
     (plan) => usesFeature('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
     limitStalls((plan) => Math.min(limitRange(plan, 'forgetAfterMS')[0], 30_000) / 2),
   ),
-  /** A receiver that has forgotten a sender receives its unexpired events again. */
+  /** A peer that had forgotten a sender received that sender's unexpired events a second time. */
   'event-twice-after-forget': commands((command, plan) => {
     const [forgetMs] = limitRange(plan, 'forgetAfterMS')
     return command.op === 'say' ? { ...command, durationMS: Math.min(command.durationMS, forgetMs) } : command
   }),
-  /** A receiver that is stopped and restarted receives unexpired events again. */
+  /** A peer that was stopped and restarted received unexpired events a second time. */
   'event-twice-after-restart': when(
     usesFeature('events'),
     steps((step) => (step.op === 'cycle' ? [] : step)),
   ),
-  /** The deletion of a `believe` key only lasts for a day. */
+  /** The deletion of a `believe` key only lasted for a day. */
   'believed-key-returns': when(usesFeature('beliefs'), settleBeforeSleep),
-  /** Calls to a peer fail permanently if its incarnation number has increased by 25 to 49 days. */
+  /**
+   * Calls to a peer failed permanently if its incarnation number, which is a timestamp, had advanced by 25 to 49 days.
+   */
   'calls-after-25-days': when(
     usesFeature('calls'),
     steps((step) => (step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
   ),
-  /** Five consecutive failures move a worker's routing keys to another worker. */
+  /** Five consecutive failed calls moved a worker's routing keys to another worker. */
   'key-moves-after-errors': when(
     hasCommand((command) => command.op === 'call' && mayFail(command)),
     removeRoutingKeys,
   ),
-  /** A call can overtake an earlier call with the same routing key. */
+  /** A call could overtake an earlier call with the same routing key. */
   'key-order-lost': 'callOrder',
-  /** A full queue also moves a routing key to another worker. */
+  /** A routing key moved to another worker when its worker's queue was full. */
   'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, removeRoutingKeys),
-  /** Entries from departed peers count toward the surviving peer's limit. */
+  /** Shared entries that a peer took over from departed peers counted toward its own `maxStateBytes`. */
   'takeover-fills-survivor': when(usesSharedData, withDefaultStateLimit),
-  /** Each peer sums the counter's shares in a different order, so fractional totals differ. */
+  /** Each peer summed a counter's shares in a different order, so fractional totals differed between peers. */
   'counter-peers-disagree': commands((command) =>
     command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command,
   ),
-  /** After `stop()`, maps and counters contain only the peer's own writes. */
+  /** After `stop()`, maps and counters contained only the peer's own writes. */
   'shared-shrinks-at-stop': 'afterStop',
-  /** `change` doesn't report keys that were removed while the peer was stopped. */
+  /** A map's `change` event didn't report keys that were removed while the peer was stopped. */
   'change-missed-while-stopped': when(
     (plan) => usesFeature('maps')(plan) && plan.steps.some(({ op }) => op === 'cycle'),
     steps((step) => (step.op === 'start' ? { ...step, listens: false } : step)),
   ),
-  /** Deleting a key that hasn't arrived yet has no effect. */
+  /** Deleting a key that the peer hadn't received yet had no effect. */
   'later-delete-loses': commands((command) => (command.op === 'delete' ? { ...command, ifPresent: true } : command)),
-  /** A departed peer's log restores a deleted key when the tombstone expires. */
+  /** A departed peer's log restored a deleted key once the key's tombstone expired. */
   'deleted-key-returns-after-deploy': when(
     (plan) => usesFeature('maps')(plan) && plan.steps.some(isEnd),
     limits(({ forgetAfterMS }, { world }) => ({ forgetAfterMS: Math.min(forgetAfterMS, world.deletionMS / 2) })),
   ),
   /**
-   * A value with a renewed TTL expires without leaving a tombstone, so a peer that was away can restore an old value.
+   * A value with a renewed TTL expired without leaving a tombstone, so a peer that had been away could restore an old
+   * value.
    */
   'renewed-lifetime-revives-old-value': when((plan) => plan.steps.some(isAbsence), withMinMapTTL(30 * dayMs)),
-  /** If a value expires in transit, the previous value stays readable for several seconds. */
+  /** If a value expired in transit, the previous value stayed readable for several seconds. */
   'old-value-lingers': when(
     (plan) => plan.world.pace === 'wan' || plan.steps.some(({ op }) => op === 'stall'),
     withMinMapTTL(3_000),
   ),
-  /** If a tombstone expires in transit, the peers disagree permanently. */
+  /** If a tombstone expired in transit, the peers disagreed permanently. */
   'maps-disagree-after-sleep': when(usesFeature('maps'), settleBeforeSleep),
-  /** Entries are lost if peers are replaced faster than their successors can take over the entries. */
+  /** Shared entries were lost if peers were replaced faster than the remaining peers could take those entries over. */
   'restart-loses-entries': when(
     usesSharedData,
     dropSharedDataIfManyExits,
@@ -279,16 +299,16 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
     ),
   ),
   /**
-   * A killed writer's entries are only taken over after a quarter of `forgetAfterMS`, and this delay restarts in each
-   * joining peer.
+   * Other peers only took over a killed writer's entries after a quarter of `forgetAfterMS`, and each joining peer
+   * started that delay over.
    */
   'replacements-lose-killed-writer': when(
     (plan) => usesSharedData(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.min(forgetAfterMS, 30_000) })),
   ),
   /**
-   * `joined()` resolves with partial data if the seed is still joining. This switch must follow all those that add a
-   * `settle` step.
+   * `joined()` resolved with partial data if the seed was still joining. This switch must come after all switches that
+   * add a `settle` step.
    */
   'joined-through-newcomer': steps((step, round) =>
     step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step,
@@ -315,7 +335,10 @@ function releaseMayLoseSeed(plan: Plan): boolean {
   return released.some(({ seeds }) => seeds !== 'name' && seeds.some((seed) => !staying.includes(seed)))
 }
 
-/** Settling after every exit takes CPU time, so a plan with many exits runs without shared data instead. */
+/**
+ * Removes maps, counters and `believe` from a plan in which many processes exit, because a `settle` step after every
+ * exit would take too much CPU time.
+ */
 function dropSharedDataIfManyExits(plan: Plan): Plan {
   const ends = plan.steps.filter(isEnd).length
   if (ends * (plan.steps.filter(isStart).length - ends) <= 60) return plan
@@ -324,8 +347,8 @@ function dropSharedDataIfManyExits(plan: Plan): Plan {
 }
 
 /**
- * Restores the real threshold for takeovers. They aren't visible in a view, so they must finish before the cluster is
- * treated as settled.
+ * Restores the default `maxLegacyCopies` threshold, so that peers take over a departed peer's shared entries quickly.
+ * The test can't observe a takeover, so it must finish before the cluster is treated as settled.
  */
 function withDefaultCopyLimit(plan: Plan): Plan {
   const { maxLegacyCopies: _, ...thresholds } = plan.world.thresholds

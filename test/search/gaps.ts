@@ -2,12 +2,12 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import { timingPresets, type Command, type Plan, type StartStep, type Step } from './plan.js'
 import { countMachines, limitRange, runningAfter, settle } from './rewrite.js'
 
-/** Every peer receives all writes, so larger clusters take too much CPU time. */
+/** Maximum cluster size for these rounds. Every peer receives all writes, so larger clusters take too much CPU time. */
 const maxPeers = 6
 /** The approximate overhead of a log entry, in addition to its value. */
 const entryOverheadBytes = 150
 
-/** Generates final rounds in which a peer could miss keys or events without noticing. */
+/** Generates extra rounds for the end of a plan, in which a peer could miss keys or events without noticing. */
 export class GapRoundGenerator {
   readonly #basePlan: Plan
   readonly #random: Random
@@ -33,7 +33,10 @@ export class GapRoundGenerator {
     return this.#steps
   }
 
-  /** Peers join while a writer keeps updating its keys, at a rate that their links can carry. */
+  /**
+   * Adds steps in which peers join while a writer keeps updating its keys, at a rate that the joining peers' links can
+   * carry.
+   */
   #joinDuringRewrites(): void {
     const writer = this.#oneOf(...this.#getRunningPeers())
     const size = this.#oneOf(200, 1_000)
@@ -54,8 +57,9 @@ export class GapRoundGenerator {
   }
 
   /**
-   * Publishes events that expire or are evicted while a member is away. The sender is known, new, restarted or
-   * forgotten.
+   * Adds steps that publish events while one peer is partitioned or stalled, so that they may expire or be evicted
+   * before it returns. The sender may be a peer that it already knows, a new or restarted peer, or one that it forgets
+   * in the meantime.
    */
   #publishDuringAbsence(): void {
     while (this.#getRunningPeers().length < 3)

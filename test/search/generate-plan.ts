@@ -14,9 +14,9 @@ import { peakProcessCount } from './rewrite.js'
 import { StepGenerator, type RunSize } from './step-generator.js'
 import { loweredThresholds } from './thresholds.js'
 
-/** Out of this many consecutive seeds, one produces a `huge` run and one a `long` run. */
+/** Each range of this many consecutive random seeds includes one `huge` run and one `long` run. */
 const rareSizePeriod = 250
-/** The probability that a normal-sized run ends with sustained faults. */
+/** The probability that a normal-sized run ends with the long-lasting faults in `sustained-faults.ts`. */
 const sustainedFaultChance = 0.4
 /** The probability that a normal-sized run ends on low-bandwidth links, if it has data and a suitable cluster size. */
 const lowBandwidthChance = 0.3
@@ -49,7 +49,8 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
       ? new GapRoundGenerator({ world, steps }, releases, gaps).generate()
       : []
   steps.push(...gapRounds)
-  // A joining peer waits only 10 s for overwritten keys, so the gap rounds have a time limit too.
+  // The low-bandwidth round has a time limit. So does the gap round for keys, because a joining peer waits only 10 s
+  // for overwritten keys.
   const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
   const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
@@ -58,8 +59,8 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
 }
 
 /**
- * Enables `counterHandoff` for none, some or all of the processes. Unless it is none, also adds rounds that exercise
- * it.
+ * Enables `counterHandoff` for a random fraction of the processes, which may be none or all of them. If the fraction
+ * isn't 0, also adds rounds that exercise the option.
  */
 function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random: Random): Plan {
   const share = pick(random, [0, 0.6, 1, 1]) as number
@@ -76,8 +77,8 @@ function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random:
 }
 
 /**
- * Returns the plan with certificates enabled, which disables UDP. `visit` steps are removed, because each visiting peer
- * would have to verify all the others.
+ * Returns the plan with certificates enabled, which disables UDP. It removes `visit` steps, which add many short-lived
+ * peers, because each of those peers would have to verify all the others.
  */
 export function withSignedLogs(plan: Plan): Plan {
   const steps = plan.steps.filter(({ op }) => op !== 'visit')
@@ -85,8 +86,8 @@ export function withSignedLogs(plan: Plan): Plan {
 }
 
 /**
- * Restores the real number of update marks. With too few, a writer can't tell how far behind its readers are, and
- * queues too much to meet any time limit.
+ * Restores the default `maxUpdateMarks` threshold. If it is too low, a writer can't tell how far behind its readers
+ * are, and queues too much data to meet any time limit.
  */
 function withDefaultUpdateMarks(world: World): World {
   const { maxUpdateMarks: _, ...thresholds } = world.thresholds

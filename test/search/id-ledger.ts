@@ -14,7 +14,10 @@ interface LedgerEntry {
   share: number
 }
 
-/** Tracks the holder and the share of each writer ID. */
+/**
+ * Tracks which process holds each writer ID (the key under which a counter share is stored), and the value of that
+ * share.
+ */
 export class WriterIdLedger {
   readonly #check: IdRuleCheck
   readonly #entries = new Map<string, LedgerEntry>()

@@ -2,9 +2,9 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import { timingPresets, type Command, type WriteRate, type Plan, type Step } from './plan.js'
 import { limitRange, runningAfter, settle } from './rewrite.js'
 
-/** Each additional peer receives a copy of every write, which costs CPU time. */
+/** Maximum cluster size for this round. Every peer receives a copy of every write, which costs CPU time. */
 const maxPeers = 8
-/** Long enough for each side of a partition to declare the other dead. */
+/** This is long enough for each side of a partition to declare the other dead. */
 const partitionMs = 6_000
 
 /**
@@ -34,14 +34,17 @@ export class LowBandwidthGenerator {
   generate(): Step[] {
     const { length } = this.#machines
     if (length < 2 || length > maxPeers || this.#features.length === 0) return []
-    // Peers that have forgotten each other aren't guaranteed to reconnect.
+    // Only partition if `forgetAfterMS` is long, because peers that have forgotten each other aren't guaranteed to
+    // reconnect.
     const mayPartition = limitRange(this.#basePlan, 'forgetAfterMS')[0] >= 120_000
     const steps =
       mayPartition && randomChance(this.#random, 0.4) ? this.#createPartitionSteps() : this.#createOverloadSteps()
     return [...steps, { op: 'catchUp' }, settle]
   }
 
-  /** One or more writers exceed the capacity of their own uplinks, or of one reader's downlink. */
+  /**
+   * Returns steps in which one or more writers exceed the capacity of their own uplinks, or of one reader's downlink.
+   */
   #createOverloadSteps(): Step[] {
     const [reader = 0, ...others] = this.#machines
     const writers = others.slice(0, this.#oneOf(1, 1, 3))
@@ -60,7 +63,8 @@ export class LowBandwidthGenerator {
   }
 
   /**
-   * All peers write during a partition, which then heals on links that need several seconds to transfer the backlog.
+   * Returns steps in which all peers write during a partition. The partition then heals, on links that need several
+   * seconds to transfer the backlog.
    */
   #createPartitionSteps(): Step[] {
     const machines = this.#machines

@@ -1,4 +1,7 @@
-/** The entry point for `npm run search`. Runs plans, and prints each finding with the command that reproduces it. */
+/**
+ * The entry point for `npm run search`. Runs random test plans, and prints each rule violation with the command that
+ * reproduces it.
+ */
 import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import { Command, InvalidArgumentError, Option } from 'commander'

@@ -14,8 +14,8 @@ import type { Stage } from './stage.js'
 /** A stall up to this long isn't treated as a fault, because every busy process has event loop iterations this slow. */
 export const maxHarmlessStallMs = 100
 /**
- * How long to wait for the cluster to settle, and how long it must then stay unchanged. `brief` is used if there were
- * only small writes and no faults.
+ * How long to wait before first polling whether the cluster has settled, and how long it must then stay unchanged.
+ * `brief` is used if there were only small writes and no faults.
  */
 const settleTimesMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
 /** If the cluster is still changing after this many polls, its state is read anyway. */
@@ -34,11 +34,11 @@ interface ManagedProcess {
   readonly makesCalls: boolean
   phase: 'joining' | 'joined' | 'stopping' | 'stopped'
   stalledUntil: number
-  /** Whether the process has yet to respond to the operator's last query. */
+  /** Whether the process has yet to respond to the last command from `#commandAll`. */
   isAwaitingResponse: boolean
 }
 
-/** Performs the steps of a plan, and reports each action as a fact. */
+/** Executes a plan by starting, stopping and disrupting processes, and reports each action to the model as a fact. */
 export class SearchOperator {
   readonly #stage: Stage
   readonly #world: World
@@ -71,13 +71,13 @@ export class SearchOperator {
     this.#slowness = timingPresets[world.pace].slowness
   }
 
-  /** Updates the operator's state from a fact that was reported. */
+  /** Tracks each process's phase, stalls and responses from the facts that are reported about it. */
   onFact(fact: Fact): void {
     const process = this.#byNumber[fact.by - 1]
     if (process === undefined) return
     if (fact.is === 'joined' || fact.is === 'stopping' || fact.is === 'stopped') process.phase = fact.is
     if (fact.is === 'stopping' || fact.is === 'held') this.#needsLongSettle = true
-    // A stall can be caused by the operator or by a blocking handler.
+    // A process is stalled either by a `stall` step or by a handler that blocks.
     if (fact.is === 'stalled') process.stalledUntil = Math.max(process.stalledUntil, fact.at + fact.ms)
     if (fact.is === 'stalled' && fact.ms > maxHarmlessStallMs) this.#needsLongSettle = true
     if (fact.is === 'summed') this.#checksum += fact.sum
@@ -287,8 +287,8 @@ export class SearchOperator {
   }
 
   /**
-   * Calls `addPeer` on each group of processes whose seeds are all gone, as a human operator would have to. This has to
-   * be done every round, because `addPeer` ignores a peer that is already live.
+   * Reconnects each group of processes whose seeds are all gone by calling `addPeer`, as a human operator would have
+   * to. This has to be repeated every round, because `addPeer` ignores a peer that is already live.
    */
   #reconnectGroups(): void {
     const running = this.#getRunningProcesses()

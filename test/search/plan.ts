@@ -27,7 +27,7 @@ export interface World {
   readonly calls: CallLimits
   /** Overrides for the library's internal thresholds. */
   readonly thresholds: Readonly<Partial<Record<Threshold, number>>>
-  /** The rules that peers on earlier releases may violate. Set by switches. */
+  /** The rules that peers on earlier releases may violate, because of a bug that is listed in `fixed-bugs.ts`. */
   readonly excusedInReleases?: readonly Rule[]
 }
 
@@ -35,22 +35,25 @@ export const features = ['keys', 'beliefs', 'events', 'calls', 'maps', 'presence
 
 export type Feature = (typeof features)[number]
 
-/** Timing options for the peers. `slowness` multiplies the time limits that apply with the default options. */
+/**
+ * Presets for the peers' timing options. The test multiplies its time limits by `slowness`, which is 1 for the default
+ * options.
+ */
 export const timingPresets = {
   local: { options: { preset: 'local' }, slowness: 1 },
   lan: { options: {}, slowness: 1 },
   wan: { options: { preset: 'wan' }, slowness: 3 },
-  // Heartbeats are infrequent enough to simulate every one for 60 days.
+  // Heartbeats are rare enough that a 60-day run can simulate all of them.
   slow: { options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 }, slowness: 120 },
 } as const
 
-/** The `timeoutMS` option for each `stop()` call, before it is multiplied by `slowness`. */
+/** The `timeoutMS` option for each `stop()` call, before it is multiplied by the timing preset's `slowness`. */
 export const stopTimeoutMs = 10_000
-/** Peers that can reach each other must agree within this time, multiplied by `slowness`. */
+/** Peers that can reach each other must converge within this time, multiplied by the timing preset's `slowness`. */
 export const agreementMs = 15_000
 /** The smallest MTU that peers must work with. */
 export const minMtu = 1_280
-/** The window in which failed connection attempts are counted, regardless of `slowness`. */
+/** The sliding window in which failed connection attempts are counted. It is the same for all timing presets. */
 export const dialWindowMs = 10_000
 
 /** The options that can differ between the peers of a cluster. */
@@ -74,12 +77,12 @@ export const defaultLimits: Omit<Limits, 'maxSharedBytes'> = {
   forgetAfterMS: 900_000,
 }
 
-/** An action that the operator performs. A step has no effect if its machine is in the wrong state. */
+/** One action in a plan. A step has no effect if its machine is in the wrong state. */
 export type Step =
   | StartStep
   /**
-   * Ends a process. `drain` stops the dispatcher first, and `vanish` also takes down the host, so no connection is
-   * closed.
+   * Ends a process. `drain` stops the dispatcher before the peer. `vanish` kills the host along with the process, so
+   * other peers don't see its connections close.
    */
   | { readonly op: 'end'; readonly machine: number; readonly how: 'stop' | 'drain' | 'kill' | 'vanish' }
   /** Calls `stop()`, waits for `ms`, and then calls `start()` on the same object. */
@@ -93,16 +96,17 @@ export type Step =
   /** Reads every process's state, without removing any faults. */
   | { readonly op: 'inspect' }
   /**
-   * Stops all paced writes, and polls the processes until they catch up or run out of time. Doesn't remove any faults.
+   * Cancels all rate-limited writes (those with a `pace`), and polls the processes until they catch up or time out.
+   * Doesn't remove any faults.
    */
   | { readonly op: 'catchUp' }
   /**
-   * Runs a short-lived process on each of `count` machines in turn, starting at `first`. Each joins through `seed` and
-   * stops.
+   * Runs a short-lived process on each of `count` machines in turn, starting at machine `first`. Each process joins
+   * through machine `seed`, and then stops.
    */
   | { readonly op: 'visit'; readonly first: number; readonly count: number; readonly seed: number }
   | { readonly op: 'stall'; readonly machine: number; readonly ms: number }
-  /** Suspends all machines, which costs no CPU time regardless of the duration. */
+  /** Suspends all machines for `ms`. This costs no CPU time to simulate, regardless of the duration. */
   | { readonly op: 'suspend'; readonly ms: number }
   | NetworkStep
 
@@ -134,19 +138,24 @@ export type NetworkStep =
   /** The machine can still send, but receives nothing. */
   | { readonly op: 'deafen'; readonly machine: number }
   /**
-   * Limits all links to `mtu`, which is at least `minMtu`, except for traffic from `spared` machines. No rule is
-   * excused.
+   * Limits all links to `mtu`, which is at least `minMtu`, except for traffic from the `spared` machines. All
+   * guarantees must still hold.
    */
   | { readonly op: 'narrow'; readonly mtu: number; readonly spared?: readonly number[] }
-  /** Limits the bandwidth of these machines, which excuses only delays. */
+  /** Limits the bandwidth of these machines. Messages may be delayed, but all other guarantees must still hold. */
   | { readonly op: 'throttle'; readonly machines: readonly number[]; readonly bandwidth: Bandwidth }
   | { readonly op: 'heal' }
   | { readonly op: 'skew'; readonly machine: number; readonly ms: number }
 
-/** Where a key is stored: in the peer's own keys, in a shared map, or in the keys that all peers `believe`. */
+/**
+ * Where a key is stored: in the peer's own keys, in a shared map, or in the keys that all peers adopt with `believe`.
+ */
 export type KeyScope = 'keys' | 'maps' | 'beliefs'
 
-/** An operation that a program performs. With `count`, it is repeated with numbered keys, until a write throws. */
+/**
+ * An operation that a test program performs. A command that has a `count` is repeated that many times with numbered
+ * keys, or until a write throws.
+ */
 export type Command =
   | (WriteOptions & { readonly op: 'set'; readonly space: KeyScope; readonly key: string; readonly ttlMs?: number })
   /** Calls `setDefault` on a map. Has no effect on a release that lacks this method. */
@@ -169,14 +178,14 @@ export type Command =
   | { readonly op: 'track'; readonly name: string; readonly count: number }
   | { readonly op: 'untrack'; readonly count: number }
   | { readonly op: 'add'; readonly amount: number }
-  /** Runs `command` inside the next handler of the given kind. */
+  /** Runs `command` from inside the next event handler of kind `on` that fires. */
   | { readonly op: 'react'; readonly on: HandlerKind; readonly command: Command }
   | { readonly op: 'throw' }
   | { readonly op: 'stop' }
 
 interface WriteOptions extends Payload {
   readonly count: number
-  /** Whether the program waits for `drain` when a write returns false. */
+  /** Whether the program waits for the `drain` event when a write returns false. */
   readonly heedsDrain: boolean
   readonly pace?: WriteRate
 }

@@ -38,7 +38,7 @@ export async function takeLostWritesWarning(name: string): Promise<boolean> {
   return warnedPeers.delete(name)
 }
 
-/** Returns how often each threshold was crossed since the previous call. */
+/** Returns how often each of the library's internal `thresholds` was exceeded since the previous call. */
 export function takeThresholdCounts(): Record<Threshold, number> {
   const counts = { ...crossings }
   for (const name of Object.keys(crossings)) crossings[name as Threshold] = 0

@@ -50,7 +50,7 @@ export interface ProcessEnvironment {
   report(data: FactData): void
 }
 
-/** A command from the plan, or one that the operator uses to implement its own steps. */
+/** A command from the plan, or an internal command that `SearchOperator` sends to implement a step such as `settle`. */
 export type OperatorCommand =
   | Command
   | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'inspect' | 'poll' | 'sum' }
@@ -63,8 +63,8 @@ const maxRetainedValues = 2_000
 class IntentionalError extends Error {}
 
 /**
- * A simulated application. It executes commands through the public API only, and reports everything it does and
- * observes.
+ * The test application that each process runs. It executes commands through the public API only, and reports everything
+ * that it does and observes.
  */
 export class SearchProgram {
   readonly #setup: ProcessSetup
@@ -74,9 +74,9 @@ export class SearchProgram {
   readonly #calls: CallProgram | undefined
   readonly #writerIds: WriterIdWatcher | undefined
   #lastId: number
-  /** Incremented by each shutdown, which cancels any loops that are waiting for `drain`. */
+  /** Incremented by each shutdown, which cancels any write loops that are waiting for the `drain` event. */
   #stopCount = 0
-  /** Incremented by each `disarm` command, which cancels any paced writes. */
+  /** Incremented by each `disarm` command, which cancels any rate-limited writes (those with a `pace`). */
   #disarmCount = 0
   #isRunning = false
   readonly #commandsByHandler = new Map<HandlerKind, Command>()
@@ -267,7 +267,8 @@ export class SearchProgram {
     const command = this.#commandsByHandler.get(handler)
     if (command === undefined) return
     this.#commandsByHandler.delete(handler)
-    // An error in a service is sent to its caller instead of being emitted as `error`.
+    // An error in a service handler is sent to the caller instead of being emitted as `error`, so don't report it as
+    // thrown.
     if (handler === 'serve' && command.op === 'throw') throw new IntentionalError('failed on purpose')
     this.execute(command)
   }
@@ -338,7 +339,7 @@ export class SearchProgram {
   #delete({ space, ifPresent }: Extract<Command, { op: 'delete' }>, key: string): boolean {
     const { store, name } = this.#resolveStore(space, key)
     const over = readId(store.get(name))
-    // Only maps define what happens if you delete a key that hasn't arrived yet.
+    // Only maps define what happens when you delete a key that the peer hasn't received yet.
     if (over === undefined && (ifPresent === true || space !== 'maps')) return true
     store.delete(name)
     this.#env.report({ is: 'deleted', space, key, over })

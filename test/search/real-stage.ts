@@ -62,7 +62,10 @@ export class RealStage implements Stage {
     return `${hostOf(machine)}:${this.#port}`
   }
 
-  /** These machines aren't in DNS, so a peer gets the list of their addresses instead of a hostname. */
+  /**
+   * Returns the machines' addresses for use as seeds, because real processes have no DNS server that could resolve a
+   * shared hostname.
+   */
   setDNSRecords(machines: readonly number[]): readonly string[] {
     return machines.map((machine) => this.addressOf(machine))
   }

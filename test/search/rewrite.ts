@@ -1,17 +1,20 @@
-/** Transforms a plan, so that a switch can remove the trigger for a bug. */
+/** Transforms a plan, typically to remove the trigger for a known bug. */
 import type { Rule } from './model/rules.js'
 import type { Command, defaultLimits, Feature, Limits, Plan, StartStep, Step } from './plan.js'
 
 export type PlanRewrite = (plan: Plan) => Plan
 
-/** Avoids a known bug: either a rewrite of the plan or, if no plan can avoid the trigger, a rule to skip. */
+/**
+ * Keeps a known bug from failing the search. It is either a rewrite that removes the bug's trigger from a plan or, if
+ * no plan can avoid the trigger, the name of a rule to skip.
+ */
 export type Switch = PlanRewrite | Rule
 
 export const settle: Step = { op: 'settle' }
 
 /**
- * Creates a rewrite that replaces each step. `round` contains the steps that were output since the last `settle` step,
- * including that step, or since the start if there is none.
+ * Creates a rewrite that maps each step with `replace`. Its `round` argument lists the steps that have been output
+ * since the last `settle` step, including that step, or since the start if there is none.
  */
 export function steps(
   replace: (step: Step, round: readonly Step[], plan: Plan) => Step | readonly Step[],
@@ -31,7 +34,10 @@ export function steps(
   }
 }
 
-/** Creates a rewrite that replaces each command, including those inside handlers. Return undefined to remove one. */
+/**
+ * Creates a rewrite that maps each command with `replace`, including commands that run inside handlers. Return
+ * undefined to remove a command.
+ */
 export function commands(replace: (command: Command, plan: Plan) => Command | undefined): PlanRewrite {
   return steps((step, _, plan) => {
     if (step.op !== 'run') return step
@@ -41,7 +47,7 @@ export function commands(replace: (command: Command, plan: Plan) => Command | un
   })
 }
 
-/** Creates a rewrite that changes some limits in all profiles. */
+/** Creates a rewrite that changes some limits in each of the plan's `profiles`. */
 export function limits(change: (limits: Limits, plan: Plan) => Partial<Limits>): PlanRewrite {
   return (plan) => {
     const profiles = plan.world.profiles.map((profile) => ({ ...profile, ...change(profile, plan) }))
@@ -81,7 +87,10 @@ function unwrapCommand(command: Command): Command {
   return command.op === 'react' ? command.command : command
 }
 
-/** Returns the `start` steps of the processes that no later step ends. These processes may still stop in a handler. */
+/**
+ * Returns the `start` steps of the processes that are still running after these steps. It doesn't account for processes
+ * that call `stop()` from a handler.
+ */
 export function runningAfter(some: readonly Step[]): StartStep[] {
   const running = new Map<number, StartStep>()
   for (const step of some) {

@@ -4,12 +4,12 @@ import { knownIssues } from './known-issues.js'
 import { search } from './fixtures/search.js'
 
 /**
- * Minimum number of times that the fixed seeds must check each rule. The rules in `minRareChecks` need fewer, because
- * they only apply to rare errors, reports and waits.
+ * Minimum number of times that the runs with fixed random seeds must check each rule. The rules in `minRareChecks` have
+ * lower minimums, because they apply only in rare situations.
  */
 const minChecks = 20
 const minRareChecks: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
-/** Stored plans for the rules that few seeds reach. */
+/** Saved plans that exercise the rules that few random seeds reach. */
 const plans: Partial<Record<Rule, string>> = {
   omission: 'fixtures/omissions',
   concurrentJoin: 'kept/concurrent-join-hears-old-events',
@@ -27,7 +27,7 @@ t.test('fixed seeds find no violations, and exercise every rule often enough', a
     const planned = plan === undefined ? undefined : await search(t, '--plan', `test/search/${plan}.json`)
     if (planned !== undefined) t.equal(planned.code, 0, planned.output)
     const report = planned?.output ?? output
-    // A rule that is disabled because of a known issue must still be reached.
+    // If a rule is disabled because of a known issue, the runs must still reach it, so count how often it was skipped.
     const group = Object.values(knownIssues).includes(rule) ? 'excused' : 'checks'
     const count = Number(new RegExp(`^${group}: .*\\b${rule} (\\d+)`, 'm').exec(report)?.[1] ?? 0)
     const least = group === 'excused' ? 1 : (minRareChecks[rule] ?? minChecks)

@@ -26,13 +26,17 @@ export interface RunOptions {
 
 export interface SearchOutcome {
   /**
-   * The findings from the first round that had any. The run stops there, because later results would be meaningless.
+   * The rule violations from the first round that had any. The run stops there, because later results would be
+   * meaningless.
    */
   readonly findings: readonly Finding[]
   readonly tally: Tally
 }
 
-/** Runs a plan, and lets the cluster settle. A process can only run one plan at a time. */
+/**
+ * Runs a plan, followed by a final `settle` step. A plan changes global settings, so a process can only run one plan at
+ * a time.
+ */
 export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<SearchOutcome> {
   const { releases = [], isReal = false, unchecked = [], trace } = options
   const tally = new Tally()
@@ -83,7 +87,10 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
   return { findings: model.findings, tally }
 }
 
-/** A real cluster takes up to 20 s to settle, so it runs only the first rounds of a plan. */
+/**
+ * Truncates a plan for real processes to its first few rounds, because a real cluster takes up to 20 s to settle after
+ * each one.
+ */
 function firstRounds(steps: readonly Step[]): readonly Step[] {
   const ends = steps.flatMap(({ op }, index) => (op === 'settle' ? index : []))
   return steps.slice(0, ends[maxRealRounds - 1])

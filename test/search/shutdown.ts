@@ -3,12 +3,17 @@ import type { Clock } from '../../lib/common/time/clock.js'
 import type { Telepathine } from '../../lib/index.js'
 import type { Dispatcher } from '../../lib/work/index.js'
 
-/** Calls the peer's `stop()` if `drainMS` is set, and otherwise the dispatcher's. */
+/**
+ * A step that shuts down a process. It calls the peer's `stop()` if `drainMS` is set, and otherwise the dispatcher's.
+ */
 export interface StopStep {
   readonly op: 'stop'
   readonly grace: number
   readonly drainMS?: number | undefined
-  /** Also stops the other of the two (peer or dispatcher), if the first call is still in progress after `afterMs`. */
+  /**
+   * A second, overlapping `stop()` call, which is made if the first is still in progress after `afterMs`. It stops the
+   * dispatcher if the first call stopped the peer, and vice versa.
+   */
   readonly second?: { readonly afterMs: number; readonly grace?: number } | undefined
 }
 
@@ -23,8 +28,8 @@ const secondStopVariants: readonly StopStep['second'][] = [
 ]
 
 /**
- * Varies a `stop` step based on its index in the plan. Two in three stop the peer first, and five in seven add an
- * overlapping call.
+ * Varies a `stop` step based on its index in the plan. Two in three steps call the peer's `stop()` instead of the
+ * dispatcher's, and five in seven add a second, overlapping call.
  *
  * @param mayShorten whether the second call may end the grace period early
  */
@@ -40,7 +45,10 @@ export interface StoppingProcess {
   readonly peer: Telepathine
   readonly work: Dispatcher
   readonly clock: Pick<Clock, 'after'>
-  /** Called for each `stop()` call. The process accepts work for `drainMs`, and aborts it `graceMs` after that. */
+  /**
+   * Called for each `stop()` call. The process should keep accepting work for `drainMs`, and abort running work
+   * `graceMs` after that.
+   */
   onStopCalled(drainMs: number, graceMs: number): void
 }
 

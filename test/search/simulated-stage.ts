@@ -28,7 +28,7 @@ export class SimulatedStage implements Stage {
   readonly #network: Network
   readonly #machines: Machine[] = []
   readonly #programs = new Map<number, SearchProgram>()
-  /** Whether code has run since promises last had a chance to settle. */
+  /** Whether any simulated code has run since pending promise callbacks were last flushed. */
   #hasRunSinceFlush = false
   /** The machines that the seed hostname resolves to, unless lookups are failing. */
   #dnsRecords: readonly number[] = []
@@ -91,7 +91,8 @@ export class SimulatedStage implements Stage {
       return true
     }
     const security = this.#world.signed === true && { tls: createTLSOptions(address) }
-    // The `tls` option requires a transport that can renew its connections. Virtual ones already know their peer.
+    // The `tls` option requires a transport with a `renew` method. A no-op is enough, because virtual connections
+    // already know which peer they lead to.
     if (security) Object.assign(transport, { renew: () => {} })
     this.#programs.set(
       index,

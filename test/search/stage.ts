@@ -5,7 +5,7 @@ import type { OperatorCommand, ProcessSetup } from './program.js'
 export interface Stage {
   /** Whether times are exact. Real processes compete for the CPU, so the model doesn't check time limits for them. */
   readonly hasExactTiming: boolean
-  /** Returns the time in milliseconds, on the clock that is used to timestamp facts. */
+  /** Returns the time in milliseconds, on a clock that all processes share. */
   now(): number
   /** Waits until `isDone` returns true, or for at most `ms`. */
   wait(ms: number, isDone?: () => boolean): Promise<void>

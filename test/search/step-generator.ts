@@ -3,12 +3,18 @@ import { CommandGenerator } from './commands.js'
 import { timingPresets, type Command, type StartStep, type Step, type World } from './plan.js'
 
 const dayMs = 86_400_000
-/** Once a run has started this many additional processes, no more actions are added. */
+/**
+ * Once a run has started this many processes in addition to its initial ones, it gets no more deploys, faults or other
+ * cluster actions.
+ */
 const maxAdditionalStarts = 12
 
 /**
- * The size of a run. `huge` uses the real thresholds and millions of entries. `long` simulates every heartbeat for 60
- * days. `real` is limited to what real processes can do in a minute or two.
+ * The size of a run:
+ *
+ * - `huge` uses the library's default thresholds, and writes millions of entries.
+ * - `long` simulates every heartbeat for 60 days.
+ * - `real` is limited to what real processes can do in a minute or two.
  */
 export type RunSize = 'usual' | 'huge' | 'long' | 'real'
 
@@ -31,7 +37,7 @@ export class StepGenerator {
   #startCount = 0
   #lastPickedMachine = 0
   /**
-   * How processes find each other: through a hostname, the first three addresses, only the first address, or any one
+   * Which seeds a process gets: a shared hostname, the first three machines, only the first machine, or any one running
    * process.
    */
   readonly #seeding: 'name' | 'list' | 'first' | 'one'
@@ -145,8 +151,8 @@ export class StepGenerator {
   }
 
   /**
-   * Restarts one or more of the first machines together. Sometimes, other machines are restarted as soon as those have
-   * joined.
+   * Restarts one or more of the lowest-numbered machines, which are the usual seeds, at the same time. Sometimes other
+   * machines are restarted as soon as those have joined.
    */
   #restartSeeds(): void {
     const count = this.#seeding === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
@@ -215,7 +221,8 @@ export class StepGenerator {
   }
 
   /**
-   * Adds processes. If each has a single seed, it joins through the previous one, which may itself still be joining.
+   * Adds up to three processes. If processes have a single seed, each joins through the previous one, which may itself
+   * still be joining.
    */
   #addProcesses(): void {
     for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#runningMachines.length < this.#options.peers + 3; left--) {
@@ -240,8 +247,8 @@ export class StepGenerator {
   }
 
   /**
-   * Stalls or partitions one process, often for longer than a retention period, while the rest of the cluster keeps
-   * changing.
+   * Stalls or partitions one process while the rest of the cluster keeps changing. This often lasts longer than a
+   * retention period, such as `forgetAfterMS`.
    */
   #isolateProcess(): void {
     const machine = pick(this.#random, this.#runningMachines) ?? 0
@@ -360,7 +367,10 @@ export class StepGenerator {
 
   // ---- Helpers
 
-  /** Returns a duration that is slightly longer than one of the retention periods. */
+  /**
+   * Returns a duration that is slightly longer than one of the retention periods, such as `forgetAfterMS` or
+   * `deletionMS`.
+   */
   #pickTimePastRetention(): number {
     const { profiles, deletionMS } = this.#options.world
     return 1.1 * this.#oneOf(this.#oneOf(...profiles).forgetAfterMS, Math.min(deletionMS, 600_000), 60_000)

@@ -12,17 +12,20 @@ import {
 import { commandsIn, limitRange, runningAfter, settle } from './rewrite.js'
 import { maxEncodedBytes } from './values.js'
 
-/** At about this MTU and above, the largest datagram of any release fits. */
+/** The highest MTU to test. At about this size and above, the largest datagram of any release fits. */
 const maxMtu = 1_420
 /** A round needs one degraded peer and two healthy ones, to check that the healthy peers still see each other. */
 const minPeers = 3
-/** In larger clusters the waits take too much CPU time, and each short-lived peer has to copy all the data. */
+/**
+ * Maximum cluster size for these rounds. In larger clusters, simulating the waits takes too much CPU time, and each
+ * short-lived peer has to copy all the data.
+ */
 const maxPeers = 30
 const shortLivedPeerLimits = { maxPeers: 6, maxBytes: 50_000 }
 
 /**
- * Generates final rounds that each inject one sustained fault into a settled cluster. While the fault is active, the
- * programs write data and their state is inspected.
+ * Generates extra rounds for the end of a plan, each of which injects one long-lasting fault into a settled cluster.
+ * The test programs write data, and their state is checked while the fault is still active.
  */
 export class SustainedFaultGenerator {
   readonly #basePlan: Plan
@@ -50,7 +53,8 @@ export class SustainedFaultGenerator {
       () => this.#lowerMTU(),
       () => this.#terminateSeed(),
     ]
-    // Short-lived peers are soon forgotten, so start with the faults that interact with large digests.
+    // Short-lived peers make digests large, but are soon forgotten, so start with the faults that interact with large
+    // digests.
     const faults = hasVisitors ? [endSeed, narrow, deafen] : shuffle(this.#random, [deafen, narrow, endSeed])
     for (const startFault of faults.slice(0, this.#oneOf(1, 2, 3))) {
       while (this.#getRunningPeers().length < minPeers) this.#addSteps(this.#createJoinStep(), { op: 'ready' })
@@ -94,7 +98,7 @@ export class SustainedFaultGenerator {
     const sizes = commandsIn(this.#basePlan.steps).map((command) =>
       'count' in command ? command.count * (100 + ('shape' in command ? maxEncodedBytes(command) : 0)) : 0,
     )
-    // A departed peer's log appears in digests for half of this time.
+    // A departed peer's log only appears in digests for half of `forgetAfterMS`, so that option must be long enough.
     const [forgetMs] = limitRange(this.#basePlan, 'forgetAfterMS')
     const isSmall =
       this.#getRunningPeers().length <= shortLivedPeerLimits.maxPeers &&
@@ -109,7 +113,10 @@ export class SustainedFaultGenerator {
 
   // ---- Workload
 
-  /** Each writer is idle before and after its write, because another write could dislodge a stuck batch. */
+  /**
+   * Makes up to four peers write once each, and then inspects all peers. Each writer is idle before and after its
+   * write, because another write could dislodge a stuck batch and hide the bug.
+   */
   #writeAndInspect(): void {
     const { slowness } = timingPresets[this.#world.pace]
     this.#addSteps({ op: 'wait', ms: this.#oneOf(1, 1_000, 4_000) * slowness })

@@ -46,7 +46,7 @@ export function hasDiscoveryBugs({ version = '' }: Release): boolean {
   return /^1\.[0-8]\./.test(version)
 }
 
-/** Returns the names of the switches for the bugs that a run must avoid. */
+/** Returns the names of the known bugs that a run must avoid, depending on which earlier releases it includes. */
 export function getSwitchNames(
   includeThroughV15: boolean,
   includeThroughV12 = includeThroughV15,
@@ -64,7 +64,10 @@ export function getSwitchNames(
   })
 }
 
-/** Returns the plan with these bugs' triggers removed, and the rules that can't be checked. */
+/**
+ * Applies the switches for the named bugs. Returns the plan with their triggers removed, and the rules that must be
+ * skipped.
+ */
 export function applySwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
   const chosen = names.map((name) => switches[name] as Switch)
   return {

@@ -9,8 +9,8 @@ export const loweredPersistenceThresholds = {
 } satisfies Partial<Record<Threshold, readonly number[]>>
 
 /**
- * Values for the internal thresholds that are low enough for short runs to cross. All guarantees must hold with any
- * combination of them.
+ * Lowered values for the library's internal thresholds, which let short runs exceed them. All guarantees must hold with
+ * any combination of these values.
  */
 export const loweredThresholds: Record<
   Exclude<Threshold, keyof typeof loweredPersistenceThresholds>,
@@ -41,11 +41,12 @@ export const loweredThresholds: Record<
   maxRecentChanges: [1, 4],
   maxHeartbeatLogs: [1, 2],
   maxSummaries: [1, 4],
-  // A joining peer has an exchange in progress with each of its seeds.
+  // These values are fairly high, because a joining peer has an exchange in progress with each of its seeds.
   maxExchanges: [16, 32],
   maxUnknownPeers: [1, 2],
   maxDeadProbes: [1, 2],
-  // Beyond this limit, old state can reappear by design, so it must exceed the number of peers that one fault affects.
+  // If more peers than this are forgotten, old state can reappear by design, so this must exceed the number of peers
+  // that one fault affects.
   maxForgottenMembers: [16, 64],
   maxOmissions: [1, 16],
   maxQueriedPeers: [1, 3],

@@ -12,9 +12,9 @@ export interface Payload {
   readonly size: number
 }
 
-/** A process's value IDs start at its process number multiplied by this. */
+/** The size of each process's range of value IDs. The range starts at the process's number multiplied by this. */
 export const idsPerProcess = 100_000_000
-/** The ID that is reported for a value that no program created. */
+/** The ID that is reported for a corrupted value, or one that no test program created. */
 export const corruptId = -1
 
 const headBytes = 12

@@ -4,7 +4,7 @@ import type { PeerSnapshot } from './facts.js'
 import type { Feature } from './plan.js'
 import { getValueId, idsPerProcess } from './values.js'
 
-/** The prefix of the keys that all peers `believe`. */
+/** The prefix of the keys that all peers adopt with `believe`. */
 export const beliefPrefix = 'believed:'
 
 /**
@@ -41,7 +41,7 @@ export function readView(
   }
 }
 
-/** Returns a number that changes when the view does. */
+/** Returns a checksum of a peer's state, which is used to detect whether that state is still changing. */
 export function viewChecksum({ live, keys, beliefs, maps, presence, counter }: PeerSnapshot): number {
   let sum = live.length + presence.length + counter
   for (const ids of [...keys.values(), beliefs, maps]) for (const id of ids.values()) sum += (id % idsPerProcess) + 1

@@ -4,7 +4,10 @@ import { shareAt } from '../../lib/maps/counter-totals.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 
-/** A change to a process's writer IDs. `share` is that ID's subtotal in the process's copy of the `total` counter. */
+/**
+ * A change to a process's writer IDs, which are the keys under which it stores its counter shares. `share` is the ID's
+ * subtotal in that process's copy of the `total` counter.
+ */
 export type WriterIdEvent =
   | { readonly is: 'id:created' | 'id:released'; readonly id: string }
   | { readonly is: 'id:received'; readonly id: string; readonly share: number }

@@ -16,7 +16,7 @@ function reportedBy(servent: Servent): unknown[] {
   return reported
 }
 
-/** Large enough that two such events can't share a batch. */
+/** A payload that is large enough to force each event into its own batch. */
 const large = Buffer.alloc(600_000)
 
 t.test('close() delivers earlier events, even if listen() is called immediately afterwards', async (t) => {

@@ -15,7 +15,10 @@ t.setTimeout(fileTimeoutMs)
 
 const idOf = (node: Program): string => node.logged('id')[0]?.[0] ?? ''
 
-/** Returns the event numbers from the lines that `node` logged with `word` and the ID of `other`. */
+/**
+ * Returns the numbers of the events between `node` and `other` that `node` logged as `word`, such as `heard` or
+ * `accepted`.
+ */
 function events(node: Program, word: string, other: Program): number[] {
   const id = idOf(other)
   return node.logged(word).flatMap(([peer, n]) => (peer === id ? [Number(n)] : []))

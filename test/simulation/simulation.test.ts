@@ -160,7 +160,7 @@ t.test('a value that was never set is a violation', async (t) => {
   const sim = new Simulation({ peers: 2, seed: 9 })
   await sim.run(1_000)
   const [a, b] = sim.peers as [Telepathine, Telepathine]
-  // Bypass the simulator's wrapper, so that the ground truth doesn't record this write.
+  // Bypass the simulator's wrapper around `set`, so that the invariant checks have no record of this write.
   Telepathine.prototype.set.call(a, 'k', 'forged')
   await sim.run(100)
   t.equal(b.getRemote(a.name, 'k'), 'forged')

@@ -107,7 +107,7 @@ t.test("a new server and a restarted peer don't receive messages sent before the
 })
 
 t.test('servers rediscover each other after a long outage and resume delivering messages', async (t) => {
-  // One peer forgets the other, which was only paused.
+  // The pause is longer than `forgetAfterMS`, so the running peer forgets the paused one.
   const [sim, [a, b]] = await setup(2, { options: { forgetAfterMS: 20_000 } })
   sim.pause(1, 60_000)
   a!.publish(3)

@@ -247,8 +247,8 @@ t.test('a client recovers its session and missed packets on any server', async (
   b!.to('blue').emit('news', 'to others')
   b!.except('red').emit('news', 'to others')
   b!.volatile.emit('news', 'volatile')
-  // Waits for the packets to arrive, because one that reaches the server after the client reconnects isn't a missed
-  // packet.
+  // Waits until the packets have reached the third server. A packet that arrived after the client reconnected would be
+  // delivered normally, and wouldn't test recovery.
   const [markers] = heard([members[2]!.client], 'marker')
   for (const server of [a!, b!]) server.to(members[2]!.socket.id).emit('marker')
   await until(() => markers!.length === 2)

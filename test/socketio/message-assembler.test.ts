@@ -7,7 +7,7 @@ t.test('rejects a message split into too many empty parts, and accepts the next 
   const messages: Buffer[] = []
   const inbox = new MessageAssembler(maxMessageBytes, (message) => void messages.push(message))
   const count = 10_000
-  // Part headers without content. The first starts the stream, and the last ends the message.
+  // Part headers without any content. The first has the start-of-stream flag, and the last has the end-of-message flag.
   const heads = Buffer.alloc(4 * count)
   heads.writeUInt32BE(0x4000_0000)
   heads.writeUInt32BE(0x8000_0000, heads.length - 4)

@@ -5,8 +5,8 @@ import { encodeMessage, HubMessageKind, maxMessageBytes } from '../../lib/socket
 import { RemotePeer } from '../../lib/socketio/remote-peer.js'
 
 /**
- * Creates a peer whose connection applies backpressure after any frame larger than `roomBytes`, and records the
- * sequence numbers of the parts sent.
+ * Creates a `RemotePeer` whose connection applies backpressure after any frame larger than `roomBytes`. `sent` records
+ * the sequence number of each message part that it sends.
  */
 function setup(roomBytes = Infinity): { peer: RemotePeer; sent: number[] } {
   const sent: number[] = []
@@ -30,7 +30,7 @@ const acknowledge = (peer: RemotePeer, acknowledged: number): boolean => {
   return receive(peer, acknowledged, 0)
 }
 
-/** Delivers a frame with these parts to the peer. */
+/** Delivers a frame to `peer`, with the given acknowledgment and with message parts numbered from `first`. */
 function receive(peer: RemotePeer, acknowledged: number, first: number, ...parts: Buffer[]): boolean {
   const frame = Buffer.concat([writeHeader({ sender: 2, receiver: 1, acknowledged, first }), ...parts])
   peer.acknowledged(readHeader(frame)!, frame)
@@ -83,7 +83,7 @@ t.test('keeps buffered messages if frames are reordered, but not if the remote p
     splitIntoParts(encodeMessage([HubMessageKind.closed, 's'])),
   ]
   peer.add(splitIntoParts(encodeMessage([HubMessageKind.closed, 's'])))
-  // Simulates a new connection overtaking the one that it replaces.
+  // Delivers the frames out of order, as happens when a new connection is faster than the one that it replaces.
   receive(peer, 1, 2, ...second)
   receive(peer, 0, 1, ...start)
   t.ok(peer.isOpen)

@@ -61,7 +61,7 @@ for (const emits of [false, true]) {
     others[0].of('/chat')
     await sim.run(1_000)
     sim.pause(1, 60_000)
-    // The new namespace greets its counterpart, which never acknowledges the greeting.
+    // Creating the namespace sends an internal message to the paused server, which never acknowledges it.
     const chat = io.of('/chat')
     if (emits) chat.emit('price')
     const warnings = await captureWarnings(() => Promise.all([peer.stop(), sim.run(20_000)]))

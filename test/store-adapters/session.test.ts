@@ -65,7 +65,10 @@ t.test('a slow request does not shorten a lifetime that another one has extended
   t.ok((await leftMs('id')) <= 60_000, 'a request may shorten it on purpose')
 })
 
-/** Stores a session and freezes the clock. `costOf` counts the engine's reads and writes. */
+/**
+ * Stores a session and freezes the clock. The returned `costOf` function counts the engine reads and writes that a
+ * callback causes.
+ */
 async function loggedIn(t: Test, maxAge: number | undefined) {
   const clock = sinon.useFakeTimers({ now: Date.now(), toFake: ['Date'] })
   t.teardown(() => clock.restore())

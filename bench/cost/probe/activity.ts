@@ -2,7 +2,8 @@ import dgram from 'node:dgram'
 import net from 'node:net'
 
 /**
- * `connections` includes failed attempts. `bytes` is the number of bytes received, excluding IP, TCP and UDP headers.
+ * Counts of socket and timer activity. `connections` includes failed attempts, and `bytes` is the number of bytes
+ * received, excluding IP, TCP and UDP headers.
  */
 export type ActivityTotals = Record<
   'connections' | 'bytes' | 'reads' | 'datagrams' | 'timers' | 'cancellations',

@@ -5,7 +5,10 @@ import pg from 'pg'
 /** If a queue has another statement to send, it does so within this many event loop iterations. */
 const idleIterations = 20
 
-/** With these settings, the server sends a notice for each query that it runs within a function. */
+/**
+ * SQL that makes the server send a notice for each query that it runs inside a function, so that those queries can be
+ * counted.
+ */
 const enableAutoExplainSql = `load 'auto_explain'; set auto_explain.log_min_duration = 0;
   set auto_explain.log_nested_statements = on; set auto_explain.log_level = info`
 
@@ -26,8 +29,8 @@ export class CountedDatabase {
   }
 
   /**
-   * Creates a pool. Because its options include a function, the queue stays on this thread and therefore uses virtual
-   * time.
+   * Creates a connection pool that updates the counts. Because its options include a function, a queue that uses it
+   * stays on this thread instead of starting a worker thread, and therefore runs in virtual time.
    */
   pool(): pg.Pool {
     const onConnect = async (client: pg.ClientBase): Promise<void> => {

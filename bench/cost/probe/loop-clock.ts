@@ -21,7 +21,10 @@ export class LoopClock {
   stepMs = 1
   readonly #activity: ActivityCounter
   readonly #timers = new Set<VirtualTimer>()
-  /** Starts as a fraction, like real timestamps, because V8 compiles different code for integers. */
+  /**
+   * The current virtual time, in milliseconds. It has a fractional part like real timestamps, because V8 would compile
+   * different code for integers.
+   */
   #now = 1_000.5
   #nextDueAt = Infinity
   #skipsIdleTime = false

@@ -15,8 +15,8 @@ import { parseStatus, parseVersions, statusKeyPrefix, type VersionRef, type Want
 const log = createDebug('telepathine:apps')
 
 /**
- * Key prefixes. `storedKeyPrefix` is for the versions of an app directory that a peer stores, and `ranKeyPrefix` is for
- * the versions of an app that have run.
+ * Prefixes of the per-peer keys that advertise versions. A `storedKeyPrefix` key lists the stored versions of an app
+ * directory, and a `ranKeyPrefix` key lists the versions of an app that have run.
  */
 export const storedKeyPrefix = 'apps:stored:'
 export const ranKeyPrefix = 'apps:ran:'
@@ -39,7 +39,7 @@ export interface AppCode {
   readonly spec: AppSpec
   /** The archive's hash, or undefined if the app comes from the peer's local apps directory. */
   readonly archive: string | undefined
-  /** Identifies the code. If it is unchanged, so is the code. */
+  /** A string that identifies the code, and changes whenever the code does. */
   readonly identity: string
 }
 
@@ -47,7 +47,7 @@ export interface AppCode {
 export interface VersionSummary {
   /** The highest version number, or 0 if there are no versions. */
   readonly highest: number
-  /** For each app, the most recent version that ran before the currently requested one. */
+  /** For each app, the rollback target: the highest version that has run and is lower than the requested version. */
   readonly previous: Readonly<Record<string, SignedManifest>>
 }
 
@@ -73,7 +73,10 @@ export interface VersionCatalogDeps {
 /** Tracks the app versions in the cluster: which peers store them, and which of them have run. */
 export class VersionCatalog {
   readonly #deps: VersionCatalogDeps
-  /** Manifest hashes of the versions that are being downloaded as spare copies, or that were rejected. */
+  /**
+   * Manifest hashes of the versions that `downloadSpares` shouldn't request again, because their download has already
+   * started or was rejected.
+   */
   readonly #spareHashes = new Set<string>()
 
   constructor(deps: VersionCatalogDeps) {
@@ -212,7 +215,11 @@ export class VersionCatalog {
     return { spec, archive: manifest.sha256, identity: hash }
   }
 
-  /** @param lowest the lowest acceptable version, which defaults to the highest stored version */
+  /**
+   * Downloads, unpacks and stores the version with the given manifest hash.
+   *
+   * @param lowest the lowest acceptable version number, which defaults to the highest stored version
+   */
   async #downloadVersion(
     app: string,
     hash: string,
@@ -234,7 +241,10 @@ export class VersionCatalog {
     return stored
   }
 
-  /** Returns a function that lists the peers to ask for a version and throws {@link VersionMissingError} on timeout. */
+  /**
+   * Returns a function that lists the peers to download a version from. That function throws
+   * {@link VersionMissingError} once no peer has advertised the version for `missingVersionTimeoutMs`.
+   */
   #createSourceFinder(folder: string, hash: string): () => readonly string[] {
     const { clock, distribution } = this.#deps
     let seenAt = clock.now()

@@ -15,19 +15,20 @@ const log = createDebug('telepathine:apps')
 export const distributionService = 'telepathine.apps'
 
 /**
- * Chunks are large because each one must arrive before the next is sent, and a round trip is slow on a busy machine.
+ * The size of each chunk of an archive transfer. Chunks are large because each one must arrive before the next is sent,
+ * and a round trip is slow on a busy machine.
  */
 const chunkBytes = 2 << 20
 /**
- * The number of copies of an archive that a peer sends before a cooldown. Each receiver then sends the same number, so
- * n peers have the archive after log₃ n rounds. The sender enforces the limit, because receivers on a busy machine
- * would otherwise keep asking the first peer.
+ * The number of copies of an archive that a peer uploads before it pauses for a cooldown. Each receiver then uploads
+ * the same number, so n peers have the archive after log₃ n rounds. The sender enforces the limit, because receivers on
+ * a busy machine would otherwise keep downloading from the original peer.
  */
 const maxCopiesPerRound = 2
 /**
- * Minimum cooldown after sending the last copy. If twice the duration of that transfer is longer, that is used instead.
- * The cooldown gives the receivers time to unpack and advertise the archive. Afterwards, the peer resumes sending, for
- * peers that joined late.
+ * Minimum time for which a peer stops uploading an archive after sending `maxCopiesPerRound` copies. The actual
+ * cooldown is twice the duration of the last transfer, if that is longer. It gives the receivers time to unpack and
+ * advertise the archive. Afterwards, uploads resume, so that peers that joined late can still download it.
  */
 const minCooldownMs = 10_000
 const retryDelayMs = 100
@@ -56,7 +57,7 @@ export class AppDistributor {
   readonly #store: VersionStore
   readonly #clock: Clock
   readonly #random = systemRandom()
-  /** Keyed by archive hash. Bounded by the number of signed versions. */
+  /** The upload counts for each archive, keyed by archive hash. Bounded by the number of signed versions. */
   readonly #uploadRounds = new Map<string, UploadRound>()
   readonly #cooldownMs: number
   #withdrawService: Withdraw | undefined
@@ -90,10 +91,11 @@ export class AppDistributor {
   }
 
   /**
-   * Returns a version. If it isn't stored yet, downloads and verifies its manifest, and then its archive.
+   * Returns the deployed app version with the given manifest hash. If it isn't stored yet, downloads and verifies its
+   * manifest, and then its archive.
    *
    * @param holders returns the peers that currently have the version
-   * @param lowest see {@link VersionStore.verify}
+   * @param lowest the lowest acceptable version number, which defaults to the highest stored version
    * @throws Rejects with `ERR_DENIED` if the version isn't accepted, or with the signal's reason.
    */
   async get(
@@ -135,7 +137,7 @@ export class AppDistributor {
   ): Promise<StoredVersion | undefined> {
     for (const peer of shuffle(this.#random, [...peers])) {
       const signed = await this.#request<SignedManifest>(peer, { what: 'manifest', hash }, signal)
-      // Skip a manifest that doesn't match, so that its sender can't get the correct one rejected.
+      // Skip a manifest with the wrong hash instead of throwing, so that one bad peer can't make the download fail.
       if (isSignedManifest(signed) && manifestHash(signed) === hash) return this.#store.verify(signed, lowest)
     }
     return undefined
@@ -169,8 +171,8 @@ export class AppDistributor {
   }
 
   /**
-   * Downloads the entire archive from one peer at a time. When an archive assembled from several peers fails its
-   * checksum, this is the only way to identify the bad sender and skip it.
+   * Downloads the entire archive from a single peer, and tries the next peer if that fails. This is the fallback when
+   * an archive assembled from several peers fails its checksum, because it identifies the peer that sends bad data.
    */
   async #downloadFromOne(
     manifest: Manifest,

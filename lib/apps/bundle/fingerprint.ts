@@ -14,7 +14,8 @@ export async function hasChangedSince(files: readonly string[], dir: string, tim
   const outside = [...new Set(files)].filter((file) => !file.startsWith(dir + sep))
   if (outside.some((file) => !file.split(sep).includes('node_modules'))) return true
   const found = await Promise.all(outside.map((file) => stat(file).catch(() => undefined)))
-  // The clock counts whole milliseconds, so round down, or an earlier change could appear to come after `time`.
+  // Round the ctime down, because `time` is in whole milliseconds. Otherwise, a change made earlier in the same
+  // millisecond would appear to come after `time`.
   return found.some((entry) => entry === undefined || Math.floor(entry.ctimeMs) > time)
 }
 

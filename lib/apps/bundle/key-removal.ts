@@ -16,7 +16,7 @@ export interface KeyRemovalResult {
 
 /** The size of a tar header, in bytes. File contents are padded to a multiple of it. */
 const tarBlockSize = 512
-/** A hash that identifies the most recent archive that was packed with a key excluded, together with that key. */
+/** A hash of the archive hash and private key that were last passed to `markKeyFree`. */
 let lastKeyFreeHash: string | undefined
 
 /** Records that an archive was packed with the key excluded, so that `removeKey` doesn't need to scan it. */
@@ -25,8 +25,8 @@ export function markKeyFree(sha256: string, privateKey: string): void {
 }
 
 /**
- * Rewrites an archive without the files that contain the key. Returns undefined if the caller's hash and sizes are
- * still correct.
+ * Rewrites an archive in place without the files that contain the signing key, and returns its new hash and sizes.
+ * Returns undefined if there is nothing to remove and the caller's hash and sizes are still correct.
  */
 export function removeKey(
   { archive, sha256 }: { readonly archive: string; readonly sha256: string },

@@ -14,8 +14,8 @@ export const excludedNamePattern = new RegExp(
 export type KeyScanner = (data: Buffer) => boolean
 
 /**
- * The scan samples one 4-byte word every `stride` bytes. The shortest search pattern is 16 bytes long, so any match
- * contains a sampled word.
+ * The key scanner samples one 4-byte word every `scanStrideBytes` bytes. The shortest search pattern is 16 bytes long,
+ * so any match contains a sampled word.
  */
 const scanStrideBytes = 12
 /**
@@ -52,7 +52,8 @@ export function createKeyScanner(privateKey: string): KeyScanner {
 const noMatches: readonly [Buffer, number][] = []
 
 /**
- * Returns both halves of each encoding of the key, because a line break can split the key but leaves one half intact.
+ * Returns the byte patterns to search for: the two halves of each encoding of the key. Halves are used because a line
+ * break can split an encoded key, but leaves one half intact.
  */
 function searchPatternsFor(privateKey: string): Buffer[] {
   const secret = extractSecret(privateKey)
@@ -81,8 +82,8 @@ function extractSecret(privateKey: string): Buffer {
 }
 
 /**
- * Base64 encodes three bytes at a time, so bytes embedded in other data have three possible encodings, depending on
- * their alignment.
+ * Returns the base64 and base64url strings that can represent `bytes` within larger data. Base64 encodes three bytes at
+ * a time, so there is one variant for each of the three possible alignments.
  */
 function base64Variants(bytes: Buffer): string[] {
   return [0, 1, 2].flatMap((start) => {

@@ -34,7 +34,10 @@ export async function stageApp(dir: string, to: string, signal?: AbortSignal, ha
   return { files: files.sort(), emptyDirs: emptyDirs.sort(), leftOut: leftOut.sort(), bytes }
 }
 
-/** Maps the name of each package that can be imported from a directory in the copy to its original real path. */
+/**
+ * The packages that can be imported from a directory in the staged copy. Maps each package name to the real path of the
+ * original package.
+ */
 type ResolvedPackages = ReadonlyMap<string, string>
 
 class AppCopier {
@@ -75,7 +78,11 @@ class AppCopier {
     }
   }
 
-  /** @param above the real paths of the enclosing directories, used to detect symlink cycles */
+  /**
+   * Copies a directory recursively.
+   *
+   * @param above the real paths of the enclosing directories, used to detect symlink cycles
+   */
   async #copyDir(from: string, path: string, above: readonly string[], { isPackage = false } = {}): Promise<void> {
     const before = this.files.length + this.emptyDirs.length
     for (const name of await readdir(from)) {
@@ -127,7 +134,10 @@ class AppCopier {
   }
 }
 
-/** Returns why a path can't be archived, if it can't. The tar reader truncates long paths that contain a line break. */
+/**
+ * Returns an error message if a path can't be archived, because the tar reader truncates long paths that contain a line
+ * break. Otherwise, returns undefined.
+ */
 function archivePathError(path: string): string | undefined {
   const isCutOff = path.includes('\n') && Buffer.byteLength(path) >= 100
   return isCutOff ? 'contains a line break and is 100 bytes or longer' : undefined
@@ -151,7 +161,10 @@ async function findDependencies(dir: string): Promise<Map<string, string>> {
   return own
 }
 
-/** Adds the transitive dependencies of packages from outside the app, so that the copy contains each one only once. */
+/**
+ * Adds the transitive dependencies of packages that are installed outside the app's directory to `packages`. Hoisting
+ * them to the top level means that each is copied only once.
+ */
 async function hoistDependencies(packages: Map<string, string>, app: string): Promise<void> {
   for (const real of packages.values()) {
     if (real.startsWith(app + sep)) continue

@@ -11,7 +11,10 @@ import { systemClock } from '../../common/time/clock.js'
 
 const log = createDebug('telepathine:apps')
 
-/** The name of the claims directory within `manifests`. It isn't a valid app name, so it can't collide with one. */
+/**
+ * The name of the subdirectory of `manifests` that contains claims, which are files that mark an archive as in use. It
+ * isn't a valid app name, so it can't collide with one.
+ */
 export const claimsDirName = '.claims'
 /** Unless there is other evidence that a host is alive, it is considered dead once its files are this old. */
 const abandonedAfterMs = 24 * 3_600_000
@@ -19,7 +22,10 @@ const renewalIntervalMs = 600_000
 /** Longer socket paths are silently truncated. */
 const maxSocketPathBytes = 100
 
-/** The directories of this process's hosts. They are removed on exit, or their claims would stay valid for a day. */
+/**
+ * The directories of the app hosts in this process. They are removed on exit, because other hosts would otherwise keep
+ * the archives that these hosts claimed for another day.
+ */
 const ownHostDirs = new Set<string>()
 
 /** A unique temporary path for a file or directory. Disposing of it deletes anything still at that path. */
@@ -28,10 +34,10 @@ export interface TempPath extends AsyncDisposable {
 }
 
 /**
- * Manages one host's files in a store that other hosts may share: its temporary files in `hosts/<id>`, and its claims
- * on archives.
+ * Manages one app host's files in a version store that other hosts may share: its temporary files in `hosts/<id>`, and
+ * its claims. A claim is a file that stops other hosts from deleting an archive.
  *
- * The host periodically updates that directory's mtime to show that it is alive. A process ID wouldn't work, because
+ * The host periodically updates the mtime of `hosts/<id>` to show that it is alive. A process ID wouldn't work, because
  * different containers use the same IDs, and a socket file makes copying the store fail. Release 1.5.0 also reads the
  * mtime.
  *
@@ -42,7 +48,7 @@ export class StoreClaims {
   readonly #storeDir: string
   readonly #id = randomBytes(8).toString('hex')
   readonly #claims = new Map<string, Promise<void>>()
-  /** Undefined while the host has no directory to renew. */
+  /** Cancels the timer that renews the host's directory and claims. Undefined while the host has no directory. */
   #cancelRenewals: (() => void) | undefined
   #changeQueue: Promise<void> = Promise.resolve()
   #tempPathCount = 0
@@ -82,7 +88,8 @@ export class StoreClaims {
 
   /** Deletes the files that dead hosts left behind. Resolves to the hashes of the archives that other hosts claim. */
   async sweep(): Promise<Set<string>> {
-    // A host creates its directory before its claims, so listing the claims first can't miss a claim's owner.
+    // List the claims before the hosts. A host creates its directory before its claims, so with this order, a new
+    // host's claim can't be mistaken for a dead host's.
     const claims = await listDir(this.#claimsPath)
     const live = new Set<string>()
     for (const id of await listDir(join(this.#storeDir, 'hosts'))) {
@@ -132,8 +139,9 @@ export class StoreClaims {
   }
 
   /**
-   * Updates the mtime of the host's directory, and writes any of `claims` that are missing. They can be missing if a
-   * user emptied the store, or if another host swept it while this one was suspended.
+   * Updates the mtime of the host's directory, and recreates any missing claim files for the archive hashes in
+   * `claims`. A claim file can be missing if a user emptied the store, or if another host deleted it while this process
+   * was suspended.
    */
   #renewClaims(claims: readonly string[]): Promise<void> {
     const dir = this.#hostDir(this.#id)
@@ -189,10 +197,11 @@ function removeOwnHostDirs(): void {
 }
 
 /**
- * Resolves to whether the host that owns `dir` may still be alive, and deletes its dead sockets.
+ * Resolves to whether the app host that owns `dir` may still be alive, and deletes any sockets in `dir` that refuse
+ * connections.
  *
- * A host on release 1.5.0 listens on a socket instead of renewing its directory. A refused connection doesn't prove
- * that it is dead, because a socket that belongs to another kernel also refuses connections.
+ * A host on release 1.5.0 listens on a socket instead of updating its directory's mtime. A refused connection doesn't
+ * prove that the host is dead, because a socket created under another kernel also refuses connections.
  */
 async function mayBeAlive(dir: string): Promise<boolean> {
   // Check this first, because deleting a socket updates the directory's mtime.

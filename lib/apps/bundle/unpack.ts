@@ -73,7 +73,7 @@ class TarExtractor extends Writable {
   }
 
   override _write(chunk: Buffer, _: BufferEncoding, done: (error?: Error) => void): void {
-    // The parser would decompress a second layer of compression, which would bypass the size limit here.
+    // Reject data that is still compressed. The tar parser would decompress it, which would bypass the size limit here.
     const isCompressed = this.#bytes === 0 && !/^[\w@.-]/.test(chunk.toString('latin1', 0, 1))
     this.#bytes += chunk.length
     if (isCompressed) return done(new Error('it must be a plain tar'))

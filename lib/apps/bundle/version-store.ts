@@ -26,7 +26,7 @@ export interface StoredVersion {
   readonly hash: string
 }
 
-/** This many of each app's latest versions are retained, even if no command refers to them. */
+/** The number of recent versions of each app that are kept even if no start or stop command refers to them. */
 const retainedVersionCount = 2
 
 /** The information that a store needs from its app host. */
@@ -82,7 +82,7 @@ export class VersionStore {
     return (this.#openPromise ??= this.#open())
   }
 
-  /** Releases this host's claims, so that other hosts can remove the versions that only this host needed. */
+  /** Releases this host's claims on archives, so that other hosts sharing the directory can delete them. */
   close(): Promise<void> {
     return this.#claims.close()
   }
@@ -143,7 +143,7 @@ export class VersionStore {
    * Saves a version whose archive is already in the store. Also removes the app's other versions, except for the latest
    * two and any that are still needed. If a removed version is still running, a later call deletes its files.
    *
-   * @param lowest see {@link VersionStore.verify}
+   * @param lowest the lowest acceptable version number, which defaults to the highest stored version
    * @throws TelepathineError `ERR_DENIED` if a later version was stored in the meantime
    */
   save(version: StoredVersion, lowest?: number): Promise<void> {
@@ -246,7 +246,8 @@ export class VersionStore {
     // Without this file, a package.json in an ancestor directory would determine the apps' module type.
     const moduleType = join(this.#dir, 'trees', 'package.json')
     if ((await readJsonFile(moduleType)) === undefined) await writeFile(moduleType, '{}\n')
-    // A host claims an archive before writing it, so everything listed here already has a claim or a manifest.
+    // List the archives before the claims and manifests. A host claims an archive before writing it, so an archive that
+    // another host is adding can't be mistaken for an unreferenced one.
     const [archives, trees] = await Promise.all([
       readdir(join(this.#dir, 'archives')),
       readdir(join(this.#dir, 'trees')),

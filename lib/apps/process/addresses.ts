@@ -9,9 +9,10 @@ export function parseAddressInUse(message: string): number | string | undefined 
 }
 
 /**
- * Whether an app, or a process that it started, may be listening on an address. This can be ruled out only on Linux.
+ * Whether an app, or a process that it started, may be listening on an address. Always true on platforms other than
+ * Linux, where this can't be checked.
  *
- * @param pid the app's process, which is its process group's leader, or undefined if the app has no process
+ * @param pid the ID of the app's process, which is a process group leader, or undefined if the app isn't running
  */
 export async function mayOwnAddress(pid: number | undefined, address: number | string | undefined): Promise<boolean> {
   if (process.platform !== 'linux' || pid === undefined || address === undefined) return true

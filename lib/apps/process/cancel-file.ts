@@ -7,8 +7,9 @@ import { createDebug } from '../../common/debug.js'
 const log = createDebug('telepathine:apps')
 
 /**
- * Lists the cancelled tasks that an app has not acknowledged yet. The shim checks it before it starts a task, because a
- * cancellation in the IPC channel waits behind large inputs, and isn't read while the app blocks its event loop.
+ * A temporary file that lists the cancelled tasks that an app hasn't acknowledged yet. The shim in the app's process
+ * checks the file before it starts a task, because a cancellation in the IPC channel waits behind large inputs, and
+ * isn't read while the app blocks its event loop.
  */
 export class CancelFile {
   readonly path = resolve(tmpdir(), `telepathine-cancelled-${randomUUID()}`)

@@ -37,7 +37,7 @@ export interface CrashRecoveryOwner {
  */
 export class CrashRecovery {
   readonly #owner: CrashRecoveryOwner
-  /** Keyed by job token. */
+  /** The crash history of each job, keyed by job token. */
   readonly #crashHistories = new Map<string, CrashHistory>()
   /** Resolves when the last job queued to run in isolation has finished. */
   #isolationQueue: Promise<unknown> = Promise.resolve()
@@ -86,7 +86,8 @@ export class CrashRecovery {
   }
 
   async #runIsolated(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
-    // Jobs known to have caused a crash may use up to half of the slots. Suspects are few, so they need no limit.
+    // Limit the jobs known to have caused a crash to half of the app's concurrency. Jobs that are only suspected are
+    // few, so they need no limit.
     const limit = Math.floor(this.#owner.sharedRunner().spec.config.concurrency / 2)
     if (this.#crashHistories.get(token)?.isCause === true && this.#waitingCount >= limit) throw busyError()
     this.#waitingCount++
@@ -112,8 +113,8 @@ export class CrashRecovery {
         () => true,
         () => false,
       )
-      // Fall back to the shared process, because an app that listens on a port or locks a file can't run twice on one
-      // machine.
+      // If the new process failed to start, use the shared one. An app that listens on a port or locks a file can't run
+      // twice on one machine.
       return await (isUp ? runner : this.#owner.sharedRunner()).run(input, options)
     } finally {
       this.#isolatedRunner = undefined

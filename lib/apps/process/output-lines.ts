@@ -49,7 +49,7 @@ export class OutputLineReader {
       }
       append(chunk, from, chunk.length)
     })
-    // A pipe that another process keeps open is destroyed, so it never emits `end`.
+    // Also listen for `close`, because a pipe that another process keeps open is destroyed and never emits `end`.
     for (const event of ['end', 'close']) stream.on(event, () => length > 0 && endLine())
   }
 }

@@ -13,7 +13,11 @@ export class RateLimit {
     return this.#count
   }
 
-  /** @param now the time from a monotonic clock, in milliseconds */
+  /**
+   * Counts an event, and returns whether it is within the limit.
+   *
+   * @param now the time from a monotonic clock, in milliseconds
+   */
   tryAcquire(now: number): boolean {
     if (now - this.#windowStart >= 1_000) {
       this.#windowStart = now

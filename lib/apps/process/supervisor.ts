@@ -26,7 +26,10 @@ export interface SupervisorOwner extends RunnerOptions {
    * if the version failed on the first peer, or with the signal's reason.
    */
   waitForTurn(app: string, want: Want, signal: AbortSignal): Promise<boolean>
-  /** Whether the app has started successfully for this command on any peer. If so, a failed start is retried. */
+  /**
+   * Whether the start command `want` has successfully started the app on any peer. If so, a failed start on this peer
+   * is retried.
+   */
   isProven(app: string, want: Want): boolean
   /** Publishes the app's new status. */
   publish(app: string, standing: Standing): void
@@ -37,7 +40,10 @@ export interface SupervisorOwner extends RunnerOptions {
   onCodeRejected(app: string, error: Error): void
 }
 
-/** How long a new version must stay up on the first peer before it replaces the old one. */
+/**
+ * How long a new version must stay up on the canary, which is the first peer to try it, before it replaces the old
+ * version.
+ */
 const canaryUptimeMs = 1_000
 /** Maximum number of earlier versions to try after a start command fails. */
 const maxFallbacks = 3
@@ -47,11 +53,14 @@ interface StartupChecks {
   /** Whether this peer is the first to try the version, in which case it must stay up for `canaryUptimeMs`. */
   readonly isCanary: boolean
   readonly mustAcceptTasks: boolean
-  /** Whether the previous version accepted tasks. If so, exporting a handler that receives none is a failure. */
+  /**
+   * Whether the previous version accepted tasks. If so, the start fails when the new version exports a handler that
+   * isn't receiving tasks.
+   */
   readonly replacesWorker?: boolean
 }
 
-/** Thrown when a new version's handler still isn't accepting tasks after the handoff timeout. */
+/** Thrown when a new version exports a handler, but still isn't accepting tasks after `handoffTimeoutMs`. */
 class UnusedHandlerError extends TelepathineError {
   constructor(issue: string) {
     const remedy = 'To replace the version deliberately, run `telepathine stop` before `telepathine start`'
@@ -75,9 +84,9 @@ export function appServiceName(app: string): string {
 }
 
 /**
- * Manages one app on this peer. Applies the latest command one step at a time, and publishes the app's status. A new
- * version is started before the old one is stopped, and if it fails before accepting tasks, the old one keeps running.
- * If no version is running after a failure, the last version that ran is started.
+ * Manages one app on this peer. Applies the latest start or stop command, one async step at a time, and publishes the
+ * app's status. A new version is started before the old one is stopped, so the old version keeps running if the new one
+ * fails before accepting tasks. If no version is running after a failure, the last version that ran is started.
  */
 export class AppSupervisor {
   readonly app: string
@@ -91,7 +100,7 @@ export class AppSupervisor {
   #shouldOfferService = false
   /** Whether the service is being offered for an app that doesn't accept tasks yet. */
   #isStarting = false
-  /** Whether the current runner replaced one that accepted tasks. */
+  /** Whether the previous runner, which the current runner replaced, accepted tasks. */
   #replacesWorker = false
   /** Replaced runners that are finishing their remaining tasks, mapped to their archive hashes. */
   readonly #drainingRunners = new Map<AppRunner, string | undefined>()
@@ -103,8 +112,8 @@ export class AppSupervisor {
   /** Why this peer can't run the app despite being selected. */
   #blockedReason: string | undefined
   /**
-   * Whether the runner corresponds to the latest command. Until it does, its state must not be published as that
-   * command's result.
+   * Whether `#runner` is running the code that the latest command requested. Until then, the runner's state must not be
+   * published as that command's result.
    */
   #isRunnerCurrent = false
   #status: Standing = {
@@ -198,7 +207,7 @@ export class AppSupervisor {
     await Promise.all([...runners, this.#crashRecovery].map((each) => each.stop()))
   }
 
-  /** Aborts the current step, and runs the next one once it has finished. */
+  /** Aborts the async operation that is in progress, and calls `run` once that operation has finished. */
   #startStep(reason: string, run: (signal: AbortSignal) => Promise<void>): void {
     this.#cancelRetry?.()
     this.#stepController?.abort(new Error(reason))
@@ -245,7 +254,8 @@ export class AppSupervisor {
 
   #shouldRetry(failure: unknown): boolean {
     if (failure instanceof VersionMissingError) return true
-    // If an older version is running, each retry would stop it in case it holds the lock.
+    // Retry only if no older version is running, because each retry would stop that version in case it holds the port
+    // or lock.
     if (failure instanceof ResourceInUseError && !this.#runner) return true
     return (
       (failure as NodeJS.ErrnoException).code !== 'ERR_DENIED' && this.#owner.isProven(this.app, this.#desiredState)
@@ -302,8 +312,8 @@ export class AppSupervisor {
   }
 
   /**
-   * Whether a new version must accept tasks before it is considered to be running. This is required if the version that
-   * it replaces may be accepting them.
+   * Whether a new version must be ready for tasks before it is considered to be running. This is required if the
+   * previous version may have been a worker, so that tasks aren't left without one.
    */
   #mustAcceptTasks({ hash }: Want, isFirst: boolean): boolean {
     if (this.#runner) return this.#runner.hasAcceptedTasks
@@ -336,7 +346,8 @@ export class AppSupervisor {
     } finally {
       signal.removeEventListener('abort', stop)
     }
-    // The two versions can't run side by side, so stop the old one. It is restarted if the new one still fails.
+    // The two versions can't run side by side, so stop the old one and try again. If the new version still fails, the
+    // old version is restarted.
     await this.#drainAndStop(this.#owner.graceMs, signal)
     signal.throwIfAborted()
     return this.#launchRunner(code, checks, signal)
@@ -361,7 +372,11 @@ export class AppSupervisor {
     }
   }
 
-  /** @throws TelepathineError `ERR_DRAINING` if the app isn't running, so that the task goes to another peer */
+  /**
+   * The current runner.
+   *
+   * @throws TelepathineError `ERR_DRAINING` if the app isn't running, so that the task goes to another peer
+   */
   get #activeRunner(): AppRunner {
     if (this.#runner) return this.#runner
     throw new TelepathineError('ERR_DRAINING', `${this.app} is no longer running on this peer`)
@@ -418,8 +433,8 @@ export class AppSupervisor {
   }
 
   /**
-   * Updates `holds` while the app is stopped, because peers on earlier releases have no other way to find the version
-   * on a peer that isn't running it.
+   * Updates the `holds` field of the published status while the app is stopped. Peers on earlier releases rely on that
+   * field to find out which peers they can download a version from.
    */
   #publishStoredHash(): void {
     const holds = this.#storedHash()

@@ -87,7 +87,8 @@ const maxVersions = 256
 /** Maximum length of a published error message, in characters. */
 export const maxErrorLength = 2_000
 /**
- * How far ahead another peer's clock may be. A command with a timestamp in the distant future could never be replaced.
+ * How far in the future another peer's command timestamp may be. Later timestamps are rejected, because the latest
+ * command wins, so such a command could never be replaced.
  */
 const maxClockSkewMs = 86_400_000
 

@@ -8,17 +8,21 @@ import { warnUnhandledError } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:apps')
 
-/** Commands for additional apps are ignored, so that arbitrary app names can't exhaust memory. */
+/**
+ * Maximum number of apps. Commands for additional apps are ignored, so that arbitrary app names can't exhaust memory.
+ */
 const maxAppCount = 10_000
-/** Enough to keep the last version that ran, plus the previous one for a rollback. */
+/**
+ * The number of versions in each app's run history: the last version that ran, plus the previous one for a rollback.
+ */
 const maxRunHistory = 2
 
 /** The latest start or stop command for an app. */
 export interface StoredCommand {
   readonly want: Want
   /**
-   * Whether the app has started successfully for this command. If so, it isn't tried on a single peer first after a
-   * cluster restart, because one broken peer could then keep the app down everywhere.
+   * Whether the app has started successfully for this command. If so, the canary step of the rollout is skipped after a
+   * cluster restart, because a single broken canary peer could otherwise keep the app down everywhere.
    */
   readonly isProven: boolean
   /** The most recent versions that have run under any command, highest first. Earlier releases ignore this field. */
@@ -36,7 +40,7 @@ export class CommandStore {
   readonly #path: string
   readonly #file: StoredFile
   readonly #commands = new Map<string, StoredCommand>()
-  /** The file must not be overwritten before it has been read. */
+  /** Whether the file has been read. Until then, it must not be overwritten. */
   #isLoaded = false
 
   constructor(path: string, clock: Clock = systemClock) {

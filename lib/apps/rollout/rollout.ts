@@ -1,8 +1,8 @@
 import type { Standing } from './app-state.js'
 
 /**
- * How long to wait for a new version to accept tasks before it replaces a version that does. The wait is limited
- * because the new version may not be meant to accept any.
+ * How long to wait for a new version to become ready for tasks before it replaces a version that accepts tasks. The
+ * wait is limited because the new version may intentionally not accept any.
  */
 export const handoffTimeoutMs = 60_000
 

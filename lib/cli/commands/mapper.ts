@@ -72,7 +72,10 @@ async function runMapper(options: Options): Promise<void> {
   await exit()
 }
 
-/** Waits until no more agents are being discovered. Otherwise, piped requests would run before any agent is known. */
+/**
+ * Waits until no more agents are being discovered. Otherwise, requests piped to stdin would be sent before any agent is
+ * known.
+ */
 async function waitForAgents(client: Mapper, interrupted: AbortSignal): Promise<void> {
   const until = Date.now() + discoveryTimeoutMs
   let before: number

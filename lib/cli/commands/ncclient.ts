@@ -4,7 +4,7 @@ import type { Command } from 'commander'
 import { History } from '../ncclient/history.js'
 import { readServerConfig } from '../settings/server-config.js'
 
-/** Adds the `ncclient` command, which opens a control shell for the local channel server. */
+/** Adds the `ncclient` command, which opens a control shell for the local netcluster channel server. */
 export function ncclient(program: Command): void {
   program
     .command('ncclient')

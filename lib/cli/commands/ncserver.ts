@@ -7,7 +7,7 @@ import { setOutputRole } from '../common/stdio.js'
 import { explainError } from '../settings/diagnostics.js'
 import { readServerConfig } from '../settings/server-config.js'
 
-/** Adds the `ncserver` command, which runs this machine's channel server. */
+/** Adds the `ncserver` command, which runs this machine's netcluster channel server. */
 export function ncserver(program: Command): void {
   program
     .command('ncserver')
@@ -35,7 +35,8 @@ async function runServer(path: string | undefined): Promise<void> {
   await stopRequested
   // An error during shutdown means that messages were lost, so the command must fail.
   server.on('error', () => (process.exitCode = 1))
-  // The server's peer emits this warning if other servers haven't acknowledged the last messages.
+  // Also fail on the `ERR_TIMEOUT` warning, which the server's peer emits if other servers haven't acknowledged its
+  // last messages.
   process.on('warning', (warning) => errorCodeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))
   await server.stop()
   await exit()

@@ -31,11 +31,13 @@ interface QueueOptions extends PeerCommandOptions {
   readonly perSecond?: number
 }
 
-/** Maximum length of an input or result preview in a table cell, and when a single job is printed. */
+/**
+ * Maximum length of a job's input or result preview: `maxCellLength` in a table, and `maxValueLength` for a single job.
+ */
 const [maxCellLength, maxValueLength] = [60, 100_000]
 /** Maximum number of dead letters that a peer returns in an unpaginated list. */
 const maxDeadLetters = 100
-/** How long the peer can take to discard all dead letters. */
+/** Request timeout for `--discard-all`. */
 const discardTimeoutSeconds = 3_600
 
 /** Adds the `queue` command, which inspects and manages the jobs in a peer's queue. */
@@ -152,7 +154,7 @@ type FetchJobs = (query: Readonly<Record<string, string | number | undefined>>) 
  */
 async function isOldRelease(client: PeerClient): Promise<boolean> {
   const description = await client.request('/openapi.json').catch((error: unknown) => {
-    // A proxy may hide this route.
+    // Ignore HTTP errors, because a proxy may block this route.
     if (!(error instanceof PeerHTTPError)) throw error
   })
   const { paths = {} } = (description ?? {}) as { paths?: object }
@@ -176,8 +178,8 @@ async function resolveOrder(client: PeerClient, { order, state, json }: QueueOpt
 }
 
 /**
- * Fetches the queue overview, replacing lower bounds with exact counts. Exact counts are expensive for a large queue,
- * but a command only requests them once.
+ * Fetches the queue overview. If any of its job counts are only lower bounds, also fetches the exact counts. Those are
+ * expensive for a large queue, but a CLI command only requests them once.
  */
 async function fetchOverview(client: PeerClient): Promise<QueueSummary[]> {
   const overview = (await client.request('/queues?overview=true')) as QueueSummary[]

@@ -141,7 +141,8 @@ async function sendAndWait(client: PeerClient, path: string, job: TaskRequest, o
   const signal = timeoutSignal === undefined ? job.signal : AbortSignal.any([job.signal, timeoutSignal])
   let token: string | undefined
   try {
-    // Wait briefly after an abort, because the peer may have stored the job and only its response has the token.
+    // If the command is interrupted, still wait briefly for the response. The peer may already have stored the job, and
+    // the response is the only way to get its token.
     token = ((await client.request(path, { ...job, signal: delayAbort(signal) })) as EnqueueResponse).token
     // Print the token now, in case the command is killed. It goes to stderr because scripts expect only the result on
     // stdout.

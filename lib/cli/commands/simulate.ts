@@ -13,7 +13,8 @@ import { createInterruptSignal } from '../common/shutdown.js'
 const maxHeapMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
 
 /**
- * Set in the child process that has the maximum heap, so that it never respawns again, whatever heap size it reports.
+ * An environment variable that marks a child process that was respawned with the maximum heap size. It prevents a
+ * respawn loop, even if the child reports a smaller heap than requested.
  */
 const respawnedEnvVar = 'TELEPATHINE_LARGEST_HEAP'
 
@@ -130,14 +131,15 @@ function buildRequest(command: Command, scenario: string, options: Options): Req
     beside: options.beside,
   }
   const { count = 1, shrink = false, json = false, svg } = options
-  // Printed commands should match the way that the user invoked this one.
+  // The output suggests commands to run, which should be invoked in the same way as this one.
   const words = process.env['npm_lifecycle_event'] === 'simulate' ? 'npm run simulate --' : 'telepathine simulate'
   return { scenario, settings, count, shrink, json, svg, command: words, play: options.watch ? play : undefined }
 }
 
 const play: Request['play'] = async (film) => {
   const player = await import('../watch/player.js')
-  // The player quits on a signal, but a stalled terminal would keep the process running.
+  // Force an exit soon after SIGINT or SIGTERM. The player quits on these signals, but a stalled terminal would keep
+  // the process running.
   if (process.stdout.isTTY) createInterruptSignal()
   await player.play(film, process.stdin, process.stdout)
 }

@@ -173,7 +173,8 @@ export class PeerClient {
   }
 
   #toFriendlyError(error: unknown, signal: AbortSignal | undefined): Error {
-    // Check for an abort first, because it can look as if the peer closed the connection.
+    // Check for an abort first, because an aborted request can fail with the same error as a connection closed by the
+    // peer.
     if (signal?.aborted) return new Error('interrupted', { cause: error })
     const { code } = error as NodeJS.ErrnoException
     const { name } = this

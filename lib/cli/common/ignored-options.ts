@@ -16,11 +16,13 @@ const jobActionOptions = ['--job', '--retry', '--discard', '--outcome']
 const queueControlOptions = ['--pause', '--resume', '--per-second']
 
 /**
- * The rules for each command. If several rules match an option, the warning uses the first. The list omits combinations
- * that are errors, and options that are redundant but still honored, such as `send --stream --json`.
+ * The conditions under which each command ignores an option. If several rules match an option, the warning uses the
+ * first. Two kinds of combination are not listed: those that are errors, and those that are redundant but still
+ * honored, such as `send --stream --json`.
  */
 const ignoreRulesByCommand: Readonly<Record<string, readonly IgnoreRule[]>> = {
-  // `--private` without `--token` is left to the library, because it depends on the address that the peer binds to.
+  // The library warns about `--private` without `--token` itself, because the warning depends on the peer's bind
+  // address.
   peer: [
     { options: ['--deploy-key', '--app-env'], with: ['--no-apps'] },
     { options: ['--queue-name'], without: '--queue' },
@@ -71,7 +73,10 @@ const ignoredOptionHints: Readonly<Record<string, string>> = {
   'send --timeout': '; to limit the wait for a result, use --wait with --wait-timeout',
 }
 
-/** Builds the rules for mutually exclusive actions, of which a command only performs the first in the list. */
+/**
+ * Builds the rules for mutually exclusive action options. If several are given, the command only performs the one that
+ * comes first in `actions`.
+ */
 function exclusiveActionRules(actions: readonly string[]): IgnoreRule[] {
   return actions.map((action, i) => ({ options: actions.slice(i + 1), with: [action] }))
 }
@@ -84,7 +89,7 @@ export function warnAboutIgnoredOptions(command: Command): void {
   const { config } = command.opts<{ config?: string }>()
   const ignored = new Set<string>()
   for (const rule of ignoreRulesByCommand[command.name()] ?? []) {
-    // An option that is itself ignored doesn't override another.
+    // Find the option that overrides this rule's options, skipping any that is itself ignored.
     const cause =
       'with' in rule ? rule.with.find((flag) => getOptionSource(command, flag) && !ignored.has(flag)) : undefined
     const when = cause === undefined ? describeCondition(command, rule) : `with ${cause}`
@@ -93,8 +98,8 @@ export function warnAboutIgnoredOptions(command: Command): void {
       const source = getOptionSource(command, flag)
       if (source === undefined || ignored.has(flag)) continue
       ignored.add(flag)
-      // Don't warn about environment variables, or about a config file option that is overridden elsewhere, because a
-      // whole fleet may share those.
+      // Don't warn about an option from the environment, or about one from the config file that is overridden from
+      // outside the file. Many peers may share these settings, including peers that do use them.
       const isInFile = source === config && (cause === undefined || getOptionSource(command, cause) === config)
       if (source !== 'cli' && !isInFile) continue
       const remedy = ignoredOptionHints[`${command.name()} ${flag}`] ?? ''

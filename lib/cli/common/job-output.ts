@@ -128,7 +128,10 @@ function formatStack({ error }: Partial<JobRow>): string | undefined {
   return escapeControlsInLines(stack).replaceAll(/^/gm, '  ')
 }
 
-/** Formats a job's age. A timestamp of 0 means that the job was written by a later release and can't be read. */
+/**
+ * Formats a job's age, or `?` if the timestamp is 0. That happens when a job was written by a later release, whose
+ * format this release can't decode.
+ */
 function formatAge(enqueuedAt: number, now: number): string {
   return enqueuedAt === 0 ? '?' : formatShortAge(now - enqueuedAt)
 }

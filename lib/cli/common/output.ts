@@ -26,12 +26,11 @@ export function printJSON(value: unknown): void {
   print(escapeControls(JSON.stringify(value) ?? 'undefined'))
 }
 
-/** Prints a line. */
 export function print(line: string): void {
   process.stdout.write(`${line}\n`)
 }
 
-/** Prints an error message to stderr, with secrets redacted. */
+/** Prints a warning or error message to stderr, with secrets redacted. */
 export function warn(message: string): void {
   warnVerbatim(redactRegistered(message))
 }

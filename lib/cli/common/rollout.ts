@@ -9,7 +9,7 @@ import { sanitize, print, type Progress } from './output.js'
 const pollIntervalMs = 150
 /** Time allowed for a start or stop request to reach all peers. */
 const requestPropagationMs = 1_000
-/** Time allowed for the final poll, which starts just after the timeout. */
+/** How long the final status request can take. It starts just after the rollout's timeout expires. */
 const lastPollTimeoutMs = 1_000
 const continuationHint = 'the peers will continue without this command'
 
@@ -25,16 +25,16 @@ export interface PeerOutcome {
 export interface Rollout {
   readonly app: string
   readonly order: string
-  /** Outcomes by peer. */
+  /** The app's final status on each peer, by peer name. */
   readonly peers: Readonly<Record<string, PeerOutcome>>
   /** Whether every peer has reached the desired state. */
   readonly complete: boolean
 }
 
 /**
- * Creates the client for the `start` and `stop` commands. Requests time out after `--timeout`, plus `--answer-timeout`
- * if that is given explicitly. Uploads always get the sum, because an upload appears stalled while a slow link drains
- * the send buffer or the peer unpacks it.
+ * Creates the HTTP client for the `start` and `stop` commands. Idle requests time out after `--timeout`, plus
+ * `--answer-timeout` if that is given explicitly. Uploads always get both, because an upload looks idle while a slow
+ * link drains the send buffer, and while the peer unpacks the archive.
  */
 export function createRolloutClient(address: PeerAddress, command: Command): PeerClient {
   const isExtended = command.getOptionValueSource('answerTimeout') !== 'default'

@@ -11,11 +11,14 @@ import { warn } from './output.js'
  */
 type OutputRole = 'result' | 'report' | 'log'
 
-/** Maximum output buffered for a stalled reader. Node.js itself buffers writes to a pipe without limit. */
+/**
+ * Maximum amount of a server's log output that is buffered if the process reading it stalls. Node.js itself buffers
+ * writes to a pipe without limit.
+ */
 const maxBacklogBytes = 8 << 20
 /**
- * Maximum output buffered for streamed events. It is higher, so that a slow reader can still receive all of a large
- * burst.
+ * Maximum output buffered when printing streamed events. It is higher than `maxBacklogBytes`, so that a slow consumer
+ * can still receive all of a large burst.
  */
 const maxStreamBacklogBytes = 16 << 20
 /** How long an exiting server waits for its log to be read. */
@@ -32,7 +35,7 @@ export function handleOutputErrors(): void {
   process.stderr.on('error', () => undefined)
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
     if (outputRole === 'log') return warnAboutLostOutput(message)
-    // EPIPE is not a failure. It means that the reader has all it needs, as with `| head`.
+    // EPIPE is not a failure. It means that the next process in the pipeline has read all it needs, as with `| head`.
     if (code !== 'EPIPE') {
       warnAboutLostOutput(message)
       process.exitCode = 1
@@ -48,7 +51,10 @@ export function setOutputRole(wanted: 'report' | 'log'): void {
   if (outputRole === 'log') for (const stream of [process.stdout, process.stderr]) limitBacklog(stream)
 }
 
-/** Waits until pending output is written. A stalled log reader can only delay a server's exit, not prevent it. */
+/**
+ * Waits until pending output is written. A server waits at most `logFlushTimeoutMs`, so that a stalled log consumer
+ * can't prevent it from exiting.
+ */
 export function flushOutput(): Promise<unknown> {
   const writes = [process.stdout, process.stderr].map((stream) => new Promise((done) => stream.write('', done)))
   return new Promise((done) => {
@@ -58,8 +64,8 @@ export function flushOutput(): Promise<unknown> {
 }
 
 /**
- * Applies backpressure by waiting until stdout and stderr drain, if either has a full backlog. Resolves with whether it
- * had to wait.
+ * Applies backpressure: if stdout or stderr has buffered `maxStreamBacklogBytes` or more, waits for it to drain.
+ * Resolves with whether it had to wait.
  */
 export async function waitForReader(signal: AbortSignal): Promise<boolean> {
   const full = [process.stdout, process.stderr].filter((stream) => stream.writableLength >= maxStreamBacklogBytes)
@@ -68,7 +74,7 @@ export async function waitForReader(signal: AbortSignal): Promise<boolean> {
   return full.length > 0
 }
 
-/** Waits until a terminal has caught up, so that little remains to be printed after Ctrl-C. */
+/** If stdout is a terminal, waits for it to drain, so that little output remains to be printed after Ctrl-C. */
 export async function waitForTerminal(signal: AbortSignal): Promise<void> {
   const { stdout } = process
   if (stdout.isTTY && stdout.writableNeedDrain) await once(stdout, 'drain', { signal }).catch(() => undefined)
@@ -92,10 +98,12 @@ export function abandonOutput(): void {
 export function unblockTerminal(): void {
   for (const stream of [process.stdout, process.stderr]) {
     const { _handle: handle } = stream as { _handle?: { fd?: number; setBlocking?(isBlocking: boolean): void } }
-    // Unless libuv has reopened the terminal, the mode would also change for the other processes that use it.
+    // Only do this if libuv has reopened the terminal (fd above 2). Otherwise, it would also become non-blocking for
+    // other processes.
     if (stream.isTTY && (handle?.fd ?? 0) > 2) handle?.setBlocking?.(false)
   }
-  // With separate buffers, an error message could overtake the output on the same terminal.
+  // If both streams go to the same terminal, send stderr through stdout. With separate buffers, an error message could
+  // overtake earlier output.
   if (process.stdout.isTTY && process.stderr.isTTY && fstatSync(1).rdev === fstatSync(2).rdev) {
     process.stderr.write = process.stdout.write.bind(process.stdout)
   }
@@ -115,8 +123,8 @@ function writeFully(chunk: Uint8Array, _: string, done: (error?: Error) => void)
 }
 
 /**
- * Drops writes while the stream's backlog is over the limit. Wrapping `write` also covers `console.log` in actors and
- * message dumps.
+ * Wraps `stream.write` to drop output while `maxBacklogBytes` or more are buffered. This also limits output from other
+ * code, such as `console.log` in Nanite actors and message dumps.
  */
 function limitBacklog(stream: NodeJS.WriteStream): void {
   const write = stream.write.bind(stream) as (...args: unknown[]) => boolean

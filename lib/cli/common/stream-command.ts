@@ -31,7 +31,8 @@ export function addStreamCommand(program: Command, { name, description, subject,
       try {
         const path = `/events?${name}=${encodeURIComponent(pattern)}`
         for await (const line of client.stream(path, { signal: interrupted })) {
-          // While this loop waits, the peer buffers events up to its own limit, then drops them and reports how many.
+          // Apply backpressure if the output is slow. Meanwhile, the peer buffers events up to its own limit, then
+          // drops them and reports how many.
           await waitForTerminal(interrupted)
           if (await waitForReader(interrupted)) hasWaited = true
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)

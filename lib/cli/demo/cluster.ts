@@ -24,7 +24,8 @@ export class PeerProcess {
   constructor(number: number) {
     this.number = number
     const script = fileURLToPath(resolveProgramURL('cli/demo/peer.js'))
-    // A child that inherits a pipe switches it to blocking mode, so a stalled reader would freeze this process.
+    // Pipe stderr instead of inheriting it. A child switches an inherited pipe to blocking mode, so a stalled reader
+    // would freeze this process.
     this.#child = fork(script, { stdio: ['ignore', 'ignore', 'pipe', 'ipc'] })
     this.#child.stderr?.on('data', (chunk: Buffer) => process.stderr.write(chunk))
     this.#child.on('message', (report: Report) => {
@@ -34,7 +35,7 @@ export class PeerProcess {
       this.#wakeWaiters()
     })
     this.#child.on('exit', () => this.#wakeWaiters())
-    // If a send fails, the wait for the expected report times out.
+    // Ignore failed sends, because the caller will time out while waiting for the expected report.
     this.#child.on('error', () => this.#wakeWaiters())
   }
 
@@ -106,7 +107,7 @@ export class DemoCluster {
   readonly peers: PeerProcess[] = []
   #stopped = false
 
-  /** Starts a peer process. If `replaced` is given, the new process takes the place of that exited one. */
+  /** Starts a peer process. If `replaced` is given, the new process takes over the number of that exited process. */
   launch(replaced?: PeerProcess): PeerProcess {
     if (this.#stopped) throw new Error('interrupted')
     const peer = new PeerProcess(replaced?.number ?? this.peers.length + 1)

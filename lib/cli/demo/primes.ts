@@ -21,7 +21,7 @@ export class PrimeCounter {
     this.#work = new Dispatcher(this.#peer)
   }
 
-  /** Makes this peer a worker. */
+  /** Starts serving the `primes` service on this peer. */
   serve(): void {
     this.#work.serve('primes', async ({ from, to }, { attempt }) => {
       if (this.#hangTrigger !== undefined && this.#hangTrigger.calls-- <= 0) {

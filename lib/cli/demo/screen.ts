@@ -12,7 +12,6 @@ export class Screen {
     this.#hasColors = out.isTTY && !env['NO_COLOR']
   }
 
-  /** Prints a line. */
   line(text: string): void {
     this.#out.write(`${text}\n`)
   }

@@ -21,11 +21,12 @@ const countCommand = {
   calls: 100,
   workers: peerCount - 1,
 } as const satisfies DemoCommand
-/** Number of calls that a worker completes during the second count before it is killed. */
+/** Number of calls that a worker completes in the failover step before the demo kills it. */
 const callsBeforeKill = 10
 
 /**
- * Runs the demo step by step. If a step times out, rejects with an error that names the peers that didn't report it.
+ * Runs the demo step by step. If a step times out, rejects with an error that names the peers that didn't complete the
+ * step.
  */
 export async function runDemo(cluster: DemoCluster, screen: Screen, stay: boolean): Promise<void> {
   const machine = `${hostname()} (${platform()}, ${cpus().length} cores)`
@@ -44,8 +45,8 @@ export async function runDemo(cluster: DemoCluster, screen: Screen, stay: boolea
 }
 
 /**
- * Returns the command that reruns the demo. It only suggests `npm start` if that was used, because in a project that
- * depends on this package it would start that project.
+ * Returns the command that reruns the demo. It suggests `npm start` only if the demo was launched that way, because in
+ * a project that depends on this package, `npm start` would run that project instead.
  */
 function demoCommandLine(): string {
   return process.env['npm_lifecycle_event'] === 'start' ? 'npm start --' : 'npx telepathine demo'

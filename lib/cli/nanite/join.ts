@@ -45,7 +45,7 @@ export async function joinCluster(
   }
   const { Telepathine: Peer } = await import('../../index.js')
   const peer = new Peer(port, seed?.join(), options).start()
-  // Detecting the address can take 30 s.
+  // Let an interrupt cut this wait short, because detecting the peer's address can take 30 s.
   const isReady = await Promise.race([peer.ready().then(() => true), waitForAbort(delayAbort(interrupted))])
   if (!isReady) throw new Error('interrupted')
   suppressDuplicateLossWarnings()

@@ -47,8 +47,8 @@ async function registerActors(dir: string, agent: Agent): Promise<void> {
 }
 
 /**
- * Returns a module's exported values. For CommonJS, these are properties of the default export, including
- * `exports.default`.
+ * Returns a module's exported values. A CommonJS module's exports, including `exports.default`, are read from the
+ * properties of its default export.
  */
 function listExports(module: Record<string, unknown>): unknown[] {
   const { default: inner } = module

@@ -12,7 +12,7 @@ export interface ShellStreams {
   readonly isTerminal: boolean
   /** The history file, which is only used on a terminal. */
   readonly history: string
-  /** Called for a request or push that no agent serves. */
+  /** Called when a request or push is sent to a route that no agent serves. */
   readonly unserved?: (route: string) => void
 }
 

@@ -9,7 +9,7 @@ type ShellFunctions = Readonly<
   Record<string, { readonly usage: string; readonly run: (...values: unknown[]) => unknown }>
 >
 
-/** Implements the shell's functions as requests on the `control` channel. */
+/** Implements the `ncclient` shell's functions as requests to the server on its `control` channel. */
 export class ControlRequests {
   readonly #agent: NCAgent
   readonly functions: ShellFunctions = {

@@ -8,15 +8,15 @@ const prompt = 'NC-#: '
 const dotCommands = ['.lc', '.help', '.exit']
 
 /**
- * Executes input lines in order. Lines are parsed rather than evaluated, and can only call the functions of
- * {@link Requests}.
+ * The `ncclient` shell, which executes input lines in order. Lines are parsed rather than evaluated, and can only call
+ * the functions of {@link ControlRequests}.
  */
 export class Shell {
   readonly #requests: ControlRequests
   readonly #input: NodeJS.ReadableStream
   readonly #output: NodeJS.WritableStream
   readonly #errors: NodeJS.WritableStream
-  /** Only set if the input is a terminal. */
+  /** The input history. Only set if the input is a terminal. */
   readonly #history: History | undefined
 
   constructor(

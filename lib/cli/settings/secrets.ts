@@ -9,7 +9,8 @@ import { type Setting, extractStrings } from './setting.js'
 export function registerArguments(args: readonly string[]): void {
   let isKey = false
   for (const [i, argument] of args.entries()) {
-    // In `--network KEY1 KEY2`, the second key is parsed as a seed.
+    // Also treat key-like arguments after a network key as secret. In `--network KEY1 KEY2`, KEY2 is parsed as a seed
+    // and could appear in an error.
     isKey = args[i - 1] === '--network' || (isKey && /^[^.:/]{16,}$/.test(argument))
     const isCredential = (isKey || args[i - 1] === '--token') && !/^--[a-z]/.test(argument)
     if (isCredential) registerCredential(argument)
@@ -35,7 +36,7 @@ function registerValue(text: string): void {
   if (shown === text) return
   registerSecret(text, shown)
   registerSecretsInHost(text)
-  // Some errors quote a value as JSON.
+  // Also register the JSON-escaped form, because some error messages quote values as JSON.
   const escaped = JSON.stringify(text).slice(1, -1)
   if (escaped !== text) registerSecret(escaped, shown)
   // For `--name=value`, Commander only passes on the value, so register that separately.
@@ -45,7 +46,8 @@ function registerValue(text: string): void {
 
 function redactedForm(text: string): string {
   if (text.length < minSecretLength.token) return text
-  // A shell may have removed the quotes from JSON. A key such as `{user:1}:cart` isn't JSON.
+  // Redact anything that looks like JSON, even if the shell has stripped its quotes. A key name such as `{user:1}:cart`
+  // doesn't match.
   if (/^\s*(\{(?![\w:.-]*\}[\w:.-]).*:|\[\s*["'{])/s.test(text)) return `${text.trimStart().charAt(0)}…`
   const [, scheme] = /^(\w+:\/\/).*[@=]/s.exec(text) ?? []
   if (scheme !== undefined) return `${scheme}…`

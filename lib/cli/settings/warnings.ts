@@ -7,7 +7,8 @@ import { type Setting, extractStrings } from './setting.js'
 const placeholderPattern =
   /\$\{[A-Za-z_][\w.]*(?:[:?-][^{}]*)?\}|\$\([A-Za-z_][\w ./-]+\)|\{\{[\w .|-]+\}\}|\$[A-Z]{2,}_[A-Z]{2,}/
 /**
- * Matches `$KEY` or `%KEY%`, but only as a whole value or segment, because both can occur by chance inside a password.
+ * Matches an unexpanded variable such as `$KEY` or `%KEY%`. It must make up the whole value or segment, because these
+ * forms can occur by chance inside a password.
  */
 const bareVariablePattern = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
 /** Matches comma-separated network keys. A key can itself contain a comma, so each side must look like a whole key. */
@@ -46,7 +47,8 @@ function* stringWarnings({ name, shape, isPath }: Setting, given: string): Gener
     const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'
     yield `contains a placeholder, which is not expanded; replace it with ${wanted}`
   }
-  // Skip the remaining checks for seeds, which are split at commas and are empty for a cluster's first peer.
+  // Skip the remaining checks for JSON and for seeds. Seeds may be comma-separated, and a cluster's first peer has an
+  // empty list.
   if (shape === 'json' || name === 'seed') return
   if (text === '') yield 'has an empty value; fill it in, or remove it'
   if (isPath && homePathPattern.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'

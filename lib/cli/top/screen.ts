@@ -15,8 +15,8 @@ export interface ScreenState {
 }
 
 /**
- * Fractions of the rows below the header that each section gets. `peersShare` is a minimum, and the others are
- * maximums.
+ * The fraction of the screen's rows below the header that each section gets. The peers section gets at least its
+ * fraction, and the other sections get at most theirs.
  */
 const problemsShare = 0.3
 const peersShare = 0.4

@@ -1,11 +1,12 @@
-// `string-width` uses this table too, but also needs `Intl.Segmenter`, which crashes Node.js builds with small ICU.
+// Use `get-east-asian-width` directly instead of `string-width`, which also needs `Intl.Segmenter`. That crashes
+// Node.js builds with small ICU.
 import { eastAsianWidth } from 'get-east-asian-width'
 import { sanitize } from '../common/output.js'
 
 /** The style of a piece of text on a color terminal. */
 export type TextStyle = 'title' | 'info' | 'good' | 'warn' | 'bad' | 'dim' | 'usual'
 
-/** The terminal's SGR code for each style (see ECMA-48). */
+/** The ANSI escape code (ECMA-48 SGR parameter) for each text style. */
 const sgrCodes: Readonly<Record<TextStyle, string>> = {
   title: '1',
   info: '36',

@@ -27,7 +27,10 @@ export async function play(film: Film, input: NodeJS.ReadStream, output: NodeJS.
   }
 }
 
-/** Renders up to `count` frames, ending with the final one. Each frame shows the captions since the previous frame. */
+/**
+ * Renders up to `count` still frames of a recorded simulation, ending with its final state. Each frame shows the
+ * captions that are new since the previous frame.
+ */
 function renderStillFrames(film: Film, count: number, columns: number): Line[] {
   const lines = renderHeading(film)
   let firstCaption = 0

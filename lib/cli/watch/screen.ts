@@ -19,7 +19,7 @@ export interface FrameSpec {
   readonly rows: number
 }
 
-/** Number of rows reserved for captions below the grid. */
+/** Minimum number of rows reserved for captions below the grid of peers. */
 const minCaptionRows = 2
 /** Maximum number of cells per row when the cells are labeled with peer numbers. */
 const maxNumberedCellsPerRow = 10
@@ -47,7 +47,10 @@ export function renderFrame(frame: FrameSpec): Line[] {
 
 // ---- Peers
 
-/** Renders the peers in the most spacious layout that fits: numbered, spaced, dense, or with several peers per cell. */
+/**
+ * Renders the grid of peers in the most spacious layout that fits. In order of preference, cells are numbered, spaced
+ * apart, packed densely, or shared by several peers.
+ */
 function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonly CellState[], rows: number): Line[] {
   const about = film.captions[caption]?.about ?? []
   const digits = String(states.length - 1).length
@@ -117,7 +120,7 @@ function renderGauges({ film, atMs }: FrameSpec): Line[] {
   })
 }
 
-/** Lays out pieces in lines, putting as many on each line as fit. */
+/** Wraps words or other unbreakable pieces of text into lines, putting as many on each line as fit. */
 function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
   const lines: Span[][] = []
   let left = 0
@@ -135,7 +138,10 @@ function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
 
 // ---- Captions
 
-/** Renders the captions. Earlier ones show their start time, whereas the current one shows the running time. */
+/**
+ * Renders the captions, each with a timestamp. Earlier captions show the time at which they started, whereas the
+ * current one shows the current simulation time.
+ */
 function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpec): Line[][] {
   return film.captions.slice(firstCaption, caption + 1).map(({ text, atMs: startMs }, i, { length }) => {
     const isCurrent = i === length - 1

@@ -3,13 +3,17 @@ import { AsyncResource } from 'node:async_hooks'
 const asyncResourceType = 'telepathine'
 
 const rootResource = new AsyncResource(asyncResourceType)
-// Clears the stores that the root inherits if a request loads this module. Node.js has no public way to do that.
+// If this module is loaded during a request, the root resource inherits that request's `AsyncLocalStorage` stores, so
+// clear them. Node.js has no public API for that.
 for (const key of Object.getOwnPropertySymbols(rootResource)) {
   if (key.description === 'kResourceStore' || key.description === 'context_frame')
     Reflect.set(rootResource, key, undefined)
 }
 
-/** Resources are created in batches, because entering the root scope costs as much as creating a resource. */
+/**
+ * Unused `AsyncResource`s with an empty context. They are created in batches, because entering the root resource's
+ * scope costs as much as creating one.
+ */
 const resourcePool: AsyncResource[] = []
 const resourcePoolSize = 32
 

@@ -43,7 +43,10 @@ export class Semaphore {
     }
   }
 
-  /** Returns a promise only if the caller must wait. */
+  /**
+   * Acquires the semaphore. Returns undefined if it was acquired immediately, or else a promise that resolves once it
+   * has been.
+   */
   acquire(weight: number): Promise<void> | undefined {
     if (this.#isFull) {
       const admission = deferred()

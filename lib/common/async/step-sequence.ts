@@ -7,7 +7,7 @@ export type SequenceStep = () => readonly Promise<unknown>[] | void
 
 /** Runs steps in order. Unlike an async function, it can be fast-forwarded to run all remaining steps synchronously. */
 export class StepSequence {
-  /** Settles when `finalStep` does, and rejects if it rejects. */
+  /** Resolves when `finalStep` has completed, or rejects with its error. */
   readonly ended: Promise<void>
   readonly #steps: SequenceStep[]
   readonly #finalStep: () => Promise<unknown>
@@ -19,7 +19,8 @@ export class StepSequence {
   constructor(clock: Clock, steps: readonly SequenceStep[], finalStep: () => Promise<unknown>) {
     this.#steps = [...steps]
     this.#finalStep = finalStep
-    // Leave the caller's async context, or the steps would be aborted along with a handler that started them.
+    // Run outside the caller's async context. If a service handler started the sequence, the steps would otherwise be
+    // aborted along with that handler.
     void outsideRequest(() => this.#run()).finally(() => this.fastForward())
     this.ended = awaited(clock, this.#waitsEnded.promise).then(async () => {
       this.fastForward()
@@ -49,7 +50,7 @@ export class StepSequence {
   }
 
   async #run(): Promise<void> {
-    // Yield first, because a step may call back into the owner, which must have stored this sequence by then.
+    // Yield first, so that the constructor returns and its caller can store this sequence before any step uses it.
     await Promise.resolve()
     while (this.#steps.length > 0) {
       const waits = this.#steps.shift()?.()

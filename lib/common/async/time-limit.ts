@@ -6,7 +6,7 @@ import { deferred } from './wait.js'
  */
 export class TimeLimit {
   readonly #clock: Clock
-  /** Functions that reschedule the timers of {@link onEnd} when the deadline changes. */
+  /** One callback for each pending {@link onEnd} timer, which reschedules that timer when the deadline changes. */
   readonly #deadlineChangeListeners = new Set<() => void>()
   #deadline = Infinity
 
@@ -40,7 +40,8 @@ export class TimeLimit {
       cancelTimer?.()
       cancelTimer = setLongTimeout(this.#clock, this.#deadline + extraMs - this.#clock.now(), () => {
         this.#deadlineChangeListeners.delete(reschedule)
-        // A timer can fire slightly before the clock reaches its due time.
+        // Make sure that the deadline reads as passed, because a timer can fire slightly before the clock reaches its
+        // due time.
         this.#deadline = Math.min(this.#deadline, this.#clock.now() - extraMs)
         run()
       })

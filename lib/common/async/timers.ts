@@ -18,8 +18,8 @@ export function keepAlive(clock: Clock): () => void {
 }
 
 /**
- * Wraps a clock's timers so that they keep a real process alive, which they otherwise don't. An infinite wait sets no
- * timer, so it needs {@link keepAlive} instead.
+ * Returns timers that keep the process alive while they are pending, unlike the clock's own timers. An infinite wait
+ * sets no timer, so it needs {@link keepAlive} instead.
  */
 export function createRefTimers(clock: Clock): Timers {
   if (clock.simulated !== undefined) return clock

@@ -44,7 +44,10 @@ export interface Deferred<T> {
   readonly reject: (error: unknown) => void
 }
 
-/** `Promise.withResolvers`, which Node.js 20 lacks. */
+/**
+ * Creates a promise along with its `resolve` and `reject` functions, like `Promise.withResolvers`, which Node.js 20
+ * lacks.
+ */
 export function deferred<T = void>(): Deferred<T> {
   let resolve: Deferred<T>['resolve'] = () => undefined
   let reject: Deferred<T>['reject'] = () => undefined

@@ -14,9 +14,9 @@ const maxPathLength = 4 * maxDepth
  * A value that exceeds its limit by at most this much is still encoded, so that the error can report its exact size.
  */
 const maxExcessBytes = 1 << 16
-/** Prepared parts are cached only once the whole value has reached this size, so that small values have no overhead. */
+/** Nested objects are cached only once the whole value has reached this size, so that small values have no overhead. */
 const cacheFromBytes = 4_096
-/** Unchanged parts smaller than this aren't cached, because they are quick to check again. */
+/** A nested object smaller than this isn't cached unless it had to be converted, because it is quick to check again. */
 const minCachedPartBytes = 256
 const maxCachedParts = 1 << 16
 
@@ -57,14 +57,14 @@ class ValuePreparer {
   readonly #path: (string | number)[] = []
   readonly #maxBytes: number
   /**
-   * A lower bound on the encoded size. It ends the traversal early for a value that references the same part many
-   * times.
+   * A lower bound on the encoded size so far. It stops the traversal early if the value is too large, which can happen
+   * when a small object graph references the same object many times.
    */
   #minEncodedBytes = 0
   #preparedCache: Map<object, CachedPart> | undefined
   /**
-   * True inside the `toJSON` result of an Error or another built-in type. There, earlier releases encoded functions as
-   * undefined and any object as a plain object, so that is still accepted.
+   * Whether the traversal is inside the `toJSON` result of an Error or another built-in type. In that position, earlier
+   * releases encoded functions as undefined and any object as a plain object, so these are still accepted.
    */
   #isLenient = false
 
@@ -149,8 +149,8 @@ class ValuePreparer {
   }
 
   #prepareError({ name, message, cause }: Error, depth: number): unknown {
-    // Decoders look the name up in a plain object, so a name such as `constructor` is replaced. They also convert the
-    // message to a string.
+    // Replace a name such as `constructor`, because decoders look the name up in a plain object. Convert the message to
+    // a string, as decoders do.
     const text = toSafeString(name)
     return Object.assign(Object.create(Error.prototype) as Error, {
       name: this.#prepareChild('name', text in Object.prototype ? 'Error' : text, depth + 2),
@@ -160,8 +160,8 @@ class ValuePreparer {
   }
 
   /**
-   * The encoder identifies a typed array by its class name, and recognizes only those from the same realm as
-   * `Uint8Array`.
+   * Converts a typed array to a form that the encoder recognizes. The encoder identifies typed arrays by class name,
+   * and supports only those from the same realm as `Uint8Array`.
    */
   #prepareView(view: ArrayBufferView): ArrayBufferView {
     if (view.constructor === Buffer || view instanceof DataView) return view
@@ -272,8 +272,8 @@ const builtInToJSONs = [Date, Buffer].map(({ prototype }) => (prototype as { toJ
 const builtInClasses: readonly unknown[] = [Date, Set, Error, RegExp, ArrayBuffer, DataView]
 
 /**
- * Replaces lone surrogates. In a short string, the encoder would write bytes that decode as three replacement
- * characters.
+ * Replaces lone surrogates with U+FFFD. In a short string, the encoder would otherwise write bytes that decode as three
+ * replacement characters.
  */
 function toWellFormedString(text: string): string {
   return text.isWellFormed() ? text : text.toWellFormed()

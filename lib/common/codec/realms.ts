@@ -1,4 +1,4 @@
-/** Values from another realm, such as a `vm` context or Jest, for which `instanceof` fails. */
+/** Handles values from another realm, such as a `vm` context or Jest, for which `instanceof` fails. */
 import { types } from 'node:util'
 
 /**

@@ -4,7 +4,7 @@
  */
 import { maxDepth } from './preparation.js'
 
-/** Types of MessagePack extensions. */
+/** The type codes of the MessagePack extensions that values may use. */
 export const extensionTypes = {
   undefined: 0x00,
   bigint: 0x42,
@@ -29,8 +29,8 @@ let bomStrings: BomString[] | undefined
 const noBomStrings: readonly BomString[] = []
 
 /**
- * Returns undefined unless `bytes` is exactly one value within the limits. Otherwise, returns the strings whose leading
- * U+FEFF the decoder would strip.
+ * Checks that `bytes` is exactly one well-formed MessagePack value within the limits, and returns undefined if it
+ * isn't. Otherwise, returns the locations of any strings from which the decoder would strip a leading U+FEFF.
  */
 export function validateMessagePack(bytes: Uint8Array): readonly BomString[] | undefined {
   bomStrings = undefined
@@ -49,7 +49,7 @@ export function stringContentOffset(bytes: Uint8Array, start: number, end: numbe
 
 const malformedOffset = -1
 
-/** Returns the offset after the value at `at`, or {@link malformed}. */
+/** Returns the offset after the value at `at`, or {@link malformedOffset} if the value is invalid. */
 function skipValue(bytes: Uint8Array, at: number, depth: number): number {
   const token = bytes[at]
   if (token === undefined || depth > maxDepth) return malformedOffset

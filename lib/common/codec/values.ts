@@ -39,7 +39,8 @@ const packrOptions = {
   mapsAsObjects: true,
   moreTypes: true,
   useBigIntExtension: true,
-  // `prepare` has already called every `toJSON`. The encoder would also try to call one that isn't a function.
+  // Disabled because `prepare` has already called every `toJSON`, and the encoder would also try to call a `toJSON`
+  // property that isn't a function.
   useToJSON: false,
 }
 
@@ -51,8 +52,8 @@ const viewPackr = new Packr({ ...packrOptions, copyBuffers: false })
 const maxReservedBytes = 0xff
 
 /**
- * Encodes a value, reserving `headBytes` before it. The result points into the encoder's buffer, so it is valid only
- * until the next call.
+ * Encodes a value as MessagePack, leaving `headBytes` free bytes before it for a header. The result points into the
+ * encoder's buffer, so it is valid only until the next call.
  *
  * @throws TelepathineError `ERR_VALUE`, naming the part that can't be encoded, or `ERR_TOO_LARGE` if the value exceeds
  *   `maxBytes`
@@ -72,7 +73,7 @@ const stringOffset = maxReservedBytes + 3
 const stringMemory = new ArrayBuffer(stringOffset + 3 * maxFastStringLength)
 const stringScratch = Buffer.from(stringMemory)
 
-/** Encodes a string to the same bytes as the encoder does, in a third of the time. */
+/** A fast path for short strings. It produces the same bytes as the MessagePack encoder, in a third of the time. */
 function packString(text: string, maxBytes: number, headBytes: number): BorrowedBytes {
   // `write` replaces lone surrogates with U+FFFD, so the string needs no preparation.
   const size = stringScratch.write(text, stringOffset)
@@ -88,7 +89,10 @@ function packString(text: string, maxBytes: number, headBytes: number): Borrowed
 /** A value that {@link encodeFields} can encode without preparation. */
 type Field = string | number | boolean | Uint8Array | undefined
 
-/** A faster {@link encodeValue} for the library's own field lists, which need no preparation. */
+/**
+ * A faster {@link encodeValue} for the library's own arrays of primitive fields, which need no validation or
+ * conversion.
+ */
 export function encodeFields(fields: readonly Field[], maxBytes: number): BorrowedBytes {
   return pack(fields, maxBytes, 0)
 }
@@ -110,8 +114,8 @@ const lender = new ScratchMemoryLender()
 let isLoanEndScheduled = false
 
 /**
- * Lends out the encoder's bytes. In self-check mode, the loan also ends in the next microtask, because any other code
- * may use the encoder by then.
+ * Returns a view of the encoder's buffer as borrowed bytes. In self-check mode, the view is also invalidated in the
+ * next microtask, because any other code may have reused the encoder by then.
  */
 function lendEncoderBytes(bytes: Uint8Array): BorrowedBytes {
   if (checks.isOn && !isLoanEndScheduled) {
@@ -125,7 +129,8 @@ function lendEncoderBytes(bytes: Uint8Array): BorrowedBytes {
 }
 
 /**
- * Makes a result of {@link encodeValue} safe to keep. It is copied, unless the encoder has already released its buffer.
+ * Makes a result of {@link encodeValue} safe to keep. The bytes are copied, unless the encoder has switched to a new
+ * buffer and won't overwrite them.
  */
 export function toOwnedBytes(borrowed: BorrowedBytes): Uint8Array {
   const bytes = asTransientBytes(borrowed)
@@ -177,7 +182,9 @@ function decoderStripsBom(): boolean {
   return packr.unpack(Buffer.concat([Buffer.of(0xd9, 90), Buffer.from(text)])) !== text
 }
 
-/** Prepends an extra U+FEFF to each of these strings, for the decoder to strip. */
+/**
+ * Adds a second U+FEFF to each of these strings, so that the original one survives when the decoder strips the first.
+ */
 function duplicateBoms(source: Buffer, texts: readonly BomString[]): Buffer {
   const parts: Uint8Array[] = []
   let from = 0

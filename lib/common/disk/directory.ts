@@ -6,7 +6,7 @@
  */
 export interface Directory {
   readonly path: string
-  /** Returns 16 hex digits that no other call returns, in any process. */
+  /** Returns a unique ID of 16 hexadecimal digits for a file name. It is unique across processes. */
   uniqueId(): string
   /** Creates the directory if it is missing, and checks that it is writable. */
   prepare(): Promise<void>
@@ -35,7 +35,7 @@ export interface Directory {
 export interface ReadableFile {
   /** The size when the file was opened. */
   readonly size: number
-  /** Returns fewer than `length` bytes only at the end of the file. */
+  /** Reads `length` bytes at `offset`. Returns fewer only at the end of the file. */
   read(offset: number, length: number): Promise<Uint8Array>
   close(): Promise<void>
 }
@@ -46,9 +46,9 @@ export interface ReadableFile {
  * @internal
  */
 export interface AppendableFile {
-  /** A call that fails may have written some of the bytes. */
+  /** Appends bytes to the file. If it fails, some of them may have been written. */
   append(bytes: Uint8Array): Promise<void>
-  /** Makes the content so far survive a power failure. */
+  /** Flushes everything written so far to disk, so that it survives a power failure. */
   sync(): Promise<void>
   close(): Promise<void>
 }

@@ -5,7 +5,10 @@ import { promisify } from 'node:util'
 /** A new file whose content must survive a machine crash. Most methods match those of `FileHandle`. */
 export interface DurableFile {
   writeFile(data: string | Uint8Array): Promise<void>
-  /** Unlike `writeFile`, this doesn't split large data into several writes, so the process can't exit between them. */
+  /**
+   * Appends data. Unlike `writeFile`, it doesn't split large data into several writes, between which the process could
+   * exit.
+   */
   append(data: Uint8Array): Promise<void>
   chown(uid: number, gid: number): Promise<void>
   chmod(mode: number): Promise<void>

@@ -12,9 +12,12 @@ const tokenPattern = new RegExp(
 )
 
 const escapePattern = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
-/** Escapes that are intended as escapes even in a path or a regular expression. */
+/** Matches escape sequences that are almost certainly intended, even in a Windows path or a regular expression. */
 const unambiguousEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
-/** Escapes that may be intended in ordinary text, but in a Windows path are a separator and the start of a name. */
+/**
+ * Matches escape sequences such as `\n`, which may be intended in ordinary text, but in a Windows path such as `D:\new`
+ * are a separator and the start of a name.
+ */
 const ambiguousEscape = /^\\(?:[nrt]|x\w\w)/
 const windowsPathStart = /^(?:[A-Za-z]:|\.\.?)\\/
 const pathSettingName = /^(?:data|apps|deployKey|persistShared|socketdir)$/

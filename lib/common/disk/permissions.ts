@@ -7,12 +7,13 @@ export interface PermissionHint {
   readonly remedy: string
 }
 
-/** Explains a permission error in `directory`. Undefined for other errors, and on systems without user IDs. */
+/** Explains a permission error in `directory`. Returns undefined for other errors, and on systems without user IDs. */
 export function explainPermissionError(error: unknown, directory: string): PermissionHint | undefined {
   const { code, syscall, path } = Object(error) as NodeJS.ErrnoException
   const uid = process.geteuid?.()
   if ((code !== 'EACCES' && code !== 'EPERM') || path === undefined || uid === undefined) return undefined
-  // Renaming or removing a file needs access to its directory. In a sticky one, such as /tmp, the code is EPERM.
+  // Renaming or removing a file needs write access to its directory, so inspect that for `EACCES`. In a sticky
+  // directory such as /tmp, the file's owner matters instead, and the code is `EPERM`.
   const needsParent = code === 'EACCES' && (syscall === 'rename' || syscall === 'unlink')
   const found = statNearestExisting(needsParent ? dirname(path) : path)
   if (found === undefined) return undefined
@@ -32,7 +33,10 @@ export function explainPermissionError(error: unknown, directory: string): Permi
   }
 }
 
-/** Finds the path or its nearest visible ancestor, which determines access if the path is missing or hidden. */
+/**
+ * Returns the path and its stats. If the path is missing or inaccessible, returns its nearest accessible ancestor
+ * instead, because that determines access.
+ */
 function statNearestExisting(path: string): { path: string; stats: Stats } | undefined {
   try {
     return { path, stats: statSync(path) }

@@ -1,7 +1,7 @@
 /**
- * Detects directory paths that are probably wrong, such as `"/data"` with its quotes from an env file, which misses the
- * volume at `/data`. Such a path is never corrected or rejected, because any existing data is in the directory that it
- * names.
+ * Detects directory paths that are probably wrong. For example, an env file may pass `"/data"` including the quotes, so
+ * that data isn't stored on the volume at `/data`. Such a path is never corrected or rejected, because it may already
+ * contain data.
  */
 import { createHash } from 'node:crypto'
 import { resolve } from 'node:path'
@@ -10,10 +10,16 @@ import { redactRegistered, redactValue } from '../secrets.js'
 import { type Report, reportToAll } from '../warnings.js'
 import { trimAndUnquote } from './text-files.js'
 
-/** Also matches a quoted path after the application has appended to it, or resolved it. A lone `'` is an apostrophe. */
+/**
+ * Matches a path that contains its quotes, even after the application has appended to it or resolved it. A single `'`
+ * is treated as an apostrophe.
+ */
 const quotedPathPattern = /^"|^'.*'(?:$|[\\/])|[\\/](["']).*\1$/s
 
-/** Paths that the CLI has already warned about, under the name that the user knows. */
+/**
+ * Paths that the CLI has already warned about. Its warning is preferred, because it names the setting that the user
+ * actually wrote.
+ */
 const warnedPaths = new Set<string>()
 
 /**
@@ -32,7 +38,8 @@ export function getPathWarning(setting: string, written: string, path = written)
   ].filter((each) => each !== false)
   if (issues.length === 0) return undefined
   const what = `the ${issues.join(' and the ')}`
-  // Other peers see the subject and the cause, so only the detail contains the path.
+  // Other peers see `subject` and `cause`, so identify the path there by a hash. Only `detail` contains the path
+  // itself.
   const id = createHash('sha256').update(resolve(path)).digest('hex').slice(0, 8)
   return {
     code: 'ERR_OPTION',

@@ -35,8 +35,8 @@ export function normalizePEM<T extends string | Uint8Array>(given: T): T | strin
 }
 
 /**
- * Strips surrounding quotes and whitespace from a secret. If the rest would be too short, they are treated as part of
- * it.
+ * Strips surrounding quotes and whitespace from a secret. If the result would be shorter than the minimum length, the
+ * secret is returned unchanged.
  */
 export function trimSecret(secret: string, kind: keyof typeof minSecretLength): string {
   const bare = trimAndUnquote(secret)

@@ -23,17 +23,21 @@ export function asTransientBytes(bytes: BorrowedBytes): Uint8Array {
   return bytes as Uint8Array
 }
 
-/** The byte that overwrites expired loans. It never starts a MessagePack value, and is never a record's flags byte. */
+/**
+ * In self-check mode, borrowed bytes are overwritten with this value once they are no longer valid. It never starts a
+ * MessagePack value and is never a record's flags byte, so decoding them fails.
+ */
 const poisonByte = 0xc1
 
 /**
- * Lends scratch memory. In self-check mode, it lends a copy instead and overwrites it when the loan ends. Code that
- * retains borrowed bytes then fails every time, rather than only when they happen to be reused.
+ * Hands out scratch memory as {@link BorrowedBytes}. In self-check mode, it hands out a copy instead, and overwrites
+ * that copy on the next `lend` or `end` call. Code that retains borrowed bytes then fails every time, rather than only
+ * when the memory happens to be reused.
  */
 export class ScratchMemoryLender {
   #lentCopy: Uint8Array | undefined
 
-  /** Lends out bytes, ending the previous loan. */
+  /** Returns `bytes` as borrowed bytes. This invalidates the result of the previous call. */
   lend(bytes: Uint8Array): BorrowedBytes {
     if (!checks.isOn) return bytes
     const copy = new Uint8Array(bytes)
@@ -41,7 +45,7 @@ export class ScratchMemoryLender {
     return (this.#lentCopy = copy)
   }
 
-  /** Whether bytes will be overwritten by `end`. */
+  /** Whether `bytes` is part of the copy that was last handed out, which `end` will overwrite. */
   hasLent(bytes: Uint8Array): boolean {
     return bytes.buffer === this.#lentCopy?.buffer
   }

@@ -1,7 +1,7 @@
 /**
- * The switch for self-check mode, which applies to all peers in the process. In this mode, tables verify their
- * invariants and scratch memory is overwritten after each use. Tests and the random search enable it. It doesn't affect
- * the results of a correct program.
+ * The switch for self-check mode, which applies to all peers in the process. In this mode, data structures verify their
+ * invariants and scratch memory is overwritten after each use. Tests and randomized simulations enable it. It doesn't
+ * affect the results of a correct program.
  */
 export const checks = { isOn: false }
 
@@ -13,7 +13,7 @@ export function assert(holds: boolean, invariant: string): asserts holds {
   if (!holds) throw new Error(`bug in telepathine, broken invariant: ${invariant}`)
 }
 
-/** A table that can verify its invariants. */
+/** A data structure that can verify its own invariants in self-check mode. */
 export interface CheckedTable {
   changesUntilCheck: number
   /**
@@ -25,8 +25,8 @@ export interface CheckedTable {
 }
 
 /**
- * Call this after each complete change to a table. In self-check mode, it verifies the table. Larger tables are
- * verified less often, so that the amortized cost per change is constant.
+ * Call this after each complete change to a data structure. In self-check mode, it verifies the invariants. Larger
+ * structures are verified less often, so that the amortized cost per change is constant.
  */
 export function checkAfterChange(table: CheckedTable): void {
   if (checks.isOn && --table.changesUntilCheck < 0) table.changesUntilCheck = table.check()

@@ -13,8 +13,8 @@
 export type RejectionKind = 'cluster' | 'security' | 'protocol' | 'size' | 'slow' | 'limit' | 'blocked' | 'malformed'
 
 /**
- * Why input was rejected: either a kind, or a subcase that has its own remedy. The rejecting code must specify it.
- * Never derive it from the reason string, which contains user-chosen names.
+ * Why input was rejected: either a `RejectionKind`, or a subcategory of one that needs a different remedy. The
+ * rejecting code must specify it. Never derive it from the reason string, which contains user-chosen names.
  */
 export type RejectionCause =
   | Exclude<RejectionKind, 'limit'>
@@ -26,7 +26,7 @@ export type RejectionCause =
   | 'limit:connections'
   | 'limit:peers'
 
-/** The result of a check that rejects its input. */
+/** Describes why a message or connection is rejected. Decoders return it in place of a result. */
 export interface RejectionReason {
   readonly cause: RejectionCause
   /** A human-readable explanation for the operator. */

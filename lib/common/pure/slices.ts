@@ -1,6 +1,9 @@
 import { crossings, thresholds } from './thresholds.js'
 
-/** An interruptible task of any size. It yields after each step, which costs about as much as handling one entry. */
+/**
+ * A long-running task, written as a generator so that it can be paused. It yields after each step, which costs about as
+ * much as handling one entry.
+ */
 export type Steps = Generator<undefined, void, undefined>
 
 interface SlicedTask {
@@ -10,8 +13,9 @@ interface SlicedTask {
 }
 
 /**
- * Spreads large tasks across event loop iterations, so that none blocks the process. Tasks run one at a time, in FIFO
- * order. The owner calls {@link Slices.run} once per iteration until they are done.
+ * A cooperative scheduler that spreads large tasks across event loop iterations, so that none blocks the process. Each
+ * iteration runs one slice, which is a limited number of steps. Tasks run one at a time, in FIFO order. The owner calls
+ * {@link Slices.run} once per iteration until they are done.
  *
  * If no other task is waiting, a new task starts immediately, using the steps left over from the latest slice. A small
  * task is therefore finished by the time `add` returns.
@@ -19,7 +23,7 @@ interface SlicedTask {
 export class Slices {
   #firstTask: SlicedTask | undefined
   #lastTask: SlicedTask | undefined
-  /** The number of pending tasks for each subject. */
+  /** The number of pending tasks for each `subject`, which is an optional label passed to `add`. */
   readonly #taskCountBySubject = new Map<string, number>()
   #stepsLeft = thresholds.sliceSteps
   #extraSteps = 0
@@ -28,19 +32,22 @@ export class Slices {
     return this.#firstTask === undefined
   }
 
-  /** Whether a task with this subject is pending. */
+  /** Whether any pending task was added with this `subject` label. */
   has(subject: string): boolean {
     return this.#taskCountBySubject.has(subject)
   }
 
-  /** Adds a task. A plain function is a single step, and adds one step to the next slice's budget. */
+  /**
+   * Adds a task, and starts it immediately if no other task is waiting. A plain function is a single step, and if it
+   * has to wait, the next slice's budget grows by one step.
+   */
   add(work: Steps | (() => void), subject?: string): void {
     if (typeof work === 'function') this.extendNextSlice(1)
     this.append(work, subject)
     if (this.#firstTask === this.#lastTask) this.#runSteps()
   }
 
-  /** Adds a task without starting it or extending the next slice. */
+  /** Adds a task without starting it or increasing the next slice's budget. */
   append(work: Steps | (() => void), subject?: string): void {
     const task = { work, subject, next: undefined }
     if (subject !== undefined) this.#taskCountBySubject.set(subject, (this.#taskCountBySubject.get(subject) ?? 0) + 1)
@@ -57,7 +64,7 @@ export class Slices {
     if (!this.isIdle) this.#extraSteps += steps
   }
 
-  /** Runs the next slice. */
+  /** Runs one slice: up to `steps` steps of the pending tasks, plus any added with `extendNextSlice`. */
   run(steps = thresholds.sliceSteps): void {
     this.#stepsLeft = steps + this.#extraSteps
     this.#extraSteps = 0
@@ -95,21 +102,26 @@ export class Slices {
   }
 }
 
-/** Processing this many bytes of a key costs one additional step. */
+/** Processing a key costs one additional step of a time slice per this many bytes. */
 export const keyBytesPerStep = 256
 let totalChargedSteps = 0
 
-/** Charges additional steps to the running step, so that expensive work ends its slice sooner. */
+/** Counts the current step as `steps` additional steps, so that expensive work uses up its time slice sooner. */
 export function chargeSteps(steps: number): void {
   totalChargedSteps += steps
 }
 
-/** Charges for reading or writing a key, so that a slice of long keys does not block the event loop. */
+/**
+ * Charges extra steps for reading or writing a long key, so that a time slice with many of them doesn't block the event
+ * loop.
+ */
 export function chargeKey(bytes: number): void {
   if (bytes >= keyBytesPerStep) chargeSteps(Math.floor(bytes / keyBytesPerStep))
 }
 
-/** Returns the total steps charged in this process. Only the increase during a step is meaningful. */
+/**
+ * Returns the total passed to {@link chargeSteps} in this process. Only the difference between two calls is meaningful.
+ */
 export function chargedSteps(): number {
   return totalChargedSteps
 }

@@ -1,6 +1,6 @@
 import { assert } from './checks.js'
 
-/** An item of {@link TimeBuckets}. Both links are undefined while it is in no bucket. */
+/** An item in {@link TimeBuckets}, with its linked list pointers. Both are undefined while it isn't in a bucket. */
 export interface TimeBucketItem {
   previousTimed: TimeBucketItem | undefined
   nextTimed: TimeBucketItem | undefined
@@ -23,14 +23,18 @@ class Bucket implements TimeBucketItem {
  * Orders items approximately by time. Items with similar times share a bucket, and a heap orders the buckets, so
  * 100,000 items with the same TTL need only one heap operation per bucket.
  *
- * Items are linked intrusively because a `Set` would cost more. Under churn, a `Set` replaces its internal tables, and
- * each old table prevents the next one, and all the items that it held, from being garbage-collected early.
+ * A bucket is an intrusive linked list rather than a `Set`, which would be more expensive. Under churn, a `Set`
+ * replaces its internal hash tables, and each old table delays the garbage collection of the next table and of all the
+ * items that it held.
  */
 export class TimeBuckets<T extends TimeBucketItem> {
   readonly #widthMs: number
   readonly #buckets = new Map<number, Bucket>()
   readonly #heap: Bucket[] = []
-  /** The most recently used bucket. It is kept even when empty, or each call in a series would create a new bucket. */
+  /**
+   * The most recently used bucket. It is kept even when empty, because alternately adding and removing an item would
+   * otherwise create a new bucket each time.
+   */
   #lastUsedBucket: Bucket | undefined
 
   constructor(widthMs: number) {
@@ -48,7 +52,7 @@ export class TimeBuckets<T extends TimeBucketItem> {
     return this.#firstBucket()?.nextTimed as T | undefined
   }
 
-  /** The item must be in no bucket, and `time` must be finite. */
+  /** Adds an item to the bucket for `time`, which must be finite. The item must not already be in a bucket. */
   add(item: T, time: number): void {
     const number = Math.ceil(time / this.#widthMs)
     const bucket = this.#lastUsedBucket?.number === number ? this.#lastUsedBucket : this.#selectBucket(number)
@@ -82,7 +86,7 @@ export class TimeBuckets<T extends TimeBucketItem> {
     descend(0)
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants, and returns the number of items. See `CheckedTable`. */
   check(): number {
     let held = 0
     for (const [at, bucket] of this.#heap.entries()) {

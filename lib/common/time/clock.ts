@@ -32,7 +32,8 @@ export interface Clock {
 }
 
 /**
- * A simulated process, for resources that it has open in addition to its peer.
+ * The simulated process that a peer runs in. Other resources of that process, such as files, use it to follow the
+ * simulation.
  *
  * @internal
  */
@@ -64,9 +65,9 @@ export function setLongTimeout(clock: Pick<Clock, 'after'>, ms: number, run: () 
 const frozenClockMs = 250
 
 /**
- * Wraps a promise that depends on a clock's timers, so that the application can safely await it (see
- * {@link Clock.awaited}). If a test awaits it instead of advancing its custom clock, the returned promise resolves
- * early.
+ * Wraps a promise that depends on a clock's timers, so that awaiting it can't hang under a virtual clock. The simulator
+ * advances its clock automatically (see {@link Clock.awaited}). With any other custom clock, the returned promise
+ * resolves early if that clock stops advancing.
  */
 export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
   if (clock === systemClock) return promise
@@ -85,15 +86,23 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
   })
 }
 
-/** Captured at load time, because some fake timer libraries also replace the module's export. */
+/**
+ * The original `setTimeout` from `node:timers`. It is captured at load time, because some fake timer libraries also
+ * replace that export.
+ */
 const realSetTimeout = systemTimeout
 
-/** Whether a test has replaced the timers behind this clock. They may never fire. */
+/**
+ * Whether `clock` is the system clock and a test has installed fake timers, in which case its timers may never fire.
+ */
 export function hasFakeTimers(clock: Clock): boolean {
   return clock === systemClock && setTimeout !== realSetTimeout && !createsRealTimers()
 }
 
-/** True if a tracing agent wraps `setTimeout`. False for fake timers, and if the runtime does not list timers. */
+/**
+ * Whether the global `setTimeout` creates real timers, as it does when a tracing agent merely wraps it. Returns false
+ * for fake timers, and if the runtime can't list active timers.
+ */
 function createsRealTimers(): boolean {
   const before = countRealTimers()
   const timer = setTimeout(() => undefined, 1)
@@ -113,13 +122,13 @@ const minSuspendMs = 500
 /** The minimum interval between wall clock reads, which cost as much as the rest of `now()`. */
 const wallCheckIntervalMs = 20
 
-/** The clocks that a {@link SuspendAwareTime} combines, each in ms. */
+/** The clocks that a {@link SuspendAwareTime} combines. Each returns milliseconds. */
 export interface TimeSources {
-  /** Monotonic, and stops while the machine is suspended. */
+  /** A monotonic clock that stops while the machine is suspended. */
   readonly monotonic: () => number
-  /** Continues while the machine is suspended, but can be set. */
+  /** The wall clock, which keeps running while the machine is suspended, but can be changed. */
   readonly wall: () => number
-  /** Monotonic, and continues while the machine is suspended. Slow to read. */
+  /** The time since boot, which is monotonic and keeps running while the machine is suspended, but is slow to read. */
   readonly sinceBoot: () => number
 }
 
@@ -134,7 +143,9 @@ export class SuspendAwareTime {
   readonly #sources: TimeSources
   #suspendedMs = 0
   #nextWallCheckAt = 0
-  /** Offsets of the other clocks from the monotonic one, at the last suspected suspend. */
+  /**
+   * The offsets of the wall clock and the time since boot from the monotonic clock, as of the last possible suspend.
+   */
   #wallOffsetMs: number
   #bootOffsetMs: number
 

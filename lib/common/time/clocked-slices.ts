@@ -2,8 +2,8 @@ import { Slices, type Steps } from '../pure/slices.js'
 import type { Clock } from './clock.js'
 
 /**
- * Drives {@link Slices} from a clock, running one slice per event loop iteration. It is for components that have no
- * tick of their own.
+ * Runs large tasks in time slices (see {@link Slices}), scheduling one slice per event loop iteration. Use it in
+ * components that have no periodic tick from which to call `Slices.run`.
  */
 export class ClockedSlices {
   readonly #clock: Pick<Clock, 'soon'>

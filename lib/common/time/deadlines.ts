@@ -1,9 +1,9 @@
 import { TimeBuckets } from '../pure/time-buckets.js'
 import { type Clock, maxTimerDelayMs } from './clock.js'
 
-/** An item with a deadline. {@link Deadlines} links it into a list. */
+/** An item that can be added to {@link Deadlines}, which stores its linked list pointers on the item. */
 export interface DeadlineItem {
-  /** The deadline, on the clock of the {@link Deadlines}, or Infinity if there is none. */
+  /** The item's deadline on the clock passed to {@link Deadlines}, or Infinity if it has none. */
   readonly dueAt: number
   previousTimed: DeadlineItem | undefined
   nextTimed: DeadlineItem | undefined
@@ -20,14 +20,17 @@ export class Deadlines<T extends DeadlineItem> {
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
 
-  /** @param bucketMs the width of a bucket, as an integer; the timer always scans whole buckets */
+  /**
+   * @param bucketMs deadlines are grouped into buckets of this many milliseconds, which must be an integer. The timer
+   *   always scans whole buckets.
+   */
   constructor(clock: Clock, onDue: (item: T) => void, bucketMs = 256) {
     this.#items = new TimeBuckets(bucketMs)
     this.#clock = clock
     this.#onDue = onDue
   }
 
-  /** Adds an item, unless it is there already or never due. */
+  /** Adds an item. Does nothing if it has already been added or has no deadline. */
   add(item: T): void {
     if (item.dueAt === Infinity || item.nextTimed !== undefined) return
     this.#items.add(item, item.dueAt)

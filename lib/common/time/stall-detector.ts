@@ -2,9 +2,15 @@ import type { Clock } from './clock.js'
 import type { TimerCoalescer } from './timer-coalescer.js'
 
 const tickMs = 500
-/** Other peers declare a process dead after about two seconds of silence, and close their connections to it. */
+/**
+ * A gap this long between ticks is treated as a stall. After about two seconds of silence, other peers declare a
+ * process dead and close their connections to it.
+ */
 const stallThresholdMs = 1_750
-/** Recovery is measured in timer ticks rather than time, because the process reads its input between any two ticks. */
+/**
+ * After a stall, senders wait for `recoveryTicks` timers of `recoveryTickMs` each. Counting timers rather than time
+ * guarantees that the process has read its input in between.
+ */
 const recoveryTicks = 10
 const recoveryTickMs = 10
 
@@ -42,7 +48,10 @@ export class StallDetector {
     this.#endRecovery()
   }
 
-  /** Shortly after a stall, returns a promise that resolves when sending is safe again. Otherwise undefined. */
+  /**
+   * If the process has just stalled, returns a promise that resolves when it is safe to send again. Otherwise, returns
+   * undefined.
+   */
   recovery(): Promise<void> | undefined {
     if (this.#clock.now() - this.#lastTickAt < stallThresholdMs) return this.#recovery
     // Another stall doesn't extend the recovery, or a process that is always busy would never send.

@@ -1,8 +1,8 @@
 import type { Clock } from './clock.js'
 
 /**
- * A timer may fire this much earlier or later than requested. At the default interval, a heartbeat always falls within
- * that window.
+ * A coalesced timer may fire this much earlier or later than requested. At the default heartbeat interval, the peer
+ * always wakes up for a heartbeat within that window.
  */
 const slackMs = 280
 
@@ -19,14 +19,14 @@ interface CoalescedTimer {
  */
 export class TimerCoalescer {
   readonly clock: Clock
-  /** The time of the latest wake-up. Callbacks that run during a wake-up still see the previous time. */
+  /** The time of the latest `notifyAwake` call. Callbacks that run during that call still see the previous time. */
   lastAwakeAt = -Infinity
   readonly #timers = new Set<CoalescedTimer>()
   /** No timer is due before this time. */
   #earliestAt = Infinity
-  /** The callbacks without a real timer need a wake-up by this time. */
+  /** The time by which `notifyAwake` must be called, because some callbacks have no real timer. */
   #wakeNeededBy = Infinity
-  /** The latest time at which the next wake-up will happen. */
+  /** The latest time at which `notifyAwake` is expected to be called again. */
   #nextWakeAt = Infinity
 
   constructor(clock: Clock) {

@@ -6,7 +6,10 @@ import { warnOnce } from '../warnings.js'
  * Unix time in milliseconds has exceeded this value since 1973, so a smaller number is a duration or a time in seconds.
  */
 const minTimestampMs = 1e11
-/** A number above this is a duration that means "forever", like Infinity and `Number.MAX_SAFE_INTEGER`. */
+/**
+ * A number above this is too large to be a timestamp. It is treated as a duration that means "forever", like Infinity
+ * and `Number.MAX_SAFE_INTEGER`.
+ */
 const maxTimestampMs = 1e13
 
 /**
@@ -50,8 +53,8 @@ export function parseTimestamp(name: string, value: unknown, wall: number): numb
 }
 
 /**
- * Parses strictly, because `Date.parse` accepts almost any string that contains a number, and rolls February 30 over
- * into March.
+ * Parses an ISO 8601 string strictly, and returns NaN if it is invalid. `Date.parse` alone accepts almost any string
+ * that contains a number, and rolls February 30 over into March.
  */
 function parseISO(text: string): number {
   const [, day = ''] = /^(\d{4}-\d\d-\d\d)(T\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d))?$/.exec(text) ?? []

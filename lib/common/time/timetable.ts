@@ -68,12 +68,12 @@ async function parseCron(written: string, timeZone: string, wall: number): Promi
   return when
 }
 
-/** The highest value of each field, from the seconds to the year. */
+/** The highest value of each cron field, from the seconds to the year. */
 const cronFieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
 
 /**
- * Expands steps such as `0/15` to ranges such as `0-59/15`. If a schedule used the short form, peers on 1.1.0 wouldn't
- * run any schedules.
+ * Expands cron steps such as `0/15` to ranges such as `0-59/15`. This is for peers on release 1.1.0, which stop running
+ * all schedules if one of them uses the short form.
  */
 function expandCronSteps(cron: string): string {
   let at = cron.trim().split(/\s+/).length === 5 ? 1 : 0
@@ -116,7 +116,8 @@ export async function createTimetable(when: ScheduleSpec): Promise<Timetable> {
   let timetable = timetableCache.get(key)
   if (timetable === undefined) {
     const { Cron } = await import('croner')
-    // As in Vixie cron, lists and ranges are fixed times of day, which daylight saving time neither skips nor repeats.
+    // As in Vixie cron, treat lists and ranges as fixed times of day, so that daylight saving time changes neither skip
+    // nor repeat those runs.
     const times = new Cron(cron, { timezone: timeZone, paused: true, fixedTimeRule: 'no-wildcard' })
     timetable = {
       next: (afterMs) => times.nextRun(new Date(afterMs))?.getTime(),

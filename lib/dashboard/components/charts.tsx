@@ -30,8 +30,8 @@ const throughputSeries: readonly Series[] = [
 ]
 
 /**
- * The allowed intervals between grid lines. They are integers, because fractions would give several lines the same
- * rounded label.
+ * The allowed intervals between a chart's horizontal grid lines. They are integers, because fractions would give
+ * several lines the same rounded label.
  */
 const valueAxisSteps = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat()
 const timeAxisStepSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 21_600, 86_400]

@@ -26,7 +26,9 @@ export function ActionForm({
   children,
 }: {
   readonly label: string
-  /** Distinguishes forms with the same label, for screen readers. */
+  /**
+   * Text appended to the form's accessible name, so that screen reader users can distinguish forms with the same label.
+   */
   readonly about?: string
   /** Sends the request. `field` returns the value of the input with the given name. */
   readonly act: (field: (name: string) => string) => Promise<RequestResult>
@@ -56,8 +58,8 @@ export function ActionForm({
 }
 
 /**
- * Returns a factory for the `act` prop of an {@link ActionForm} that has no inputs. `done` is called after each
- * successful request.
+ * Returns a function that takes a method, path and body, and creates the `act` callback for an {@link ActionForm}
+ * without inputs. `done` is called after each successful request.
  */
 export function useActions(done?: () => void) {
   const { feed } = useSharedState()
@@ -95,8 +97,8 @@ export function readFormFields({ currentTarget }: SubmitEvent): (name: string) =
 }
 
 /**
- * The control for entering or clearing the access token. If the peer has no token, it only shows whether the page is
- * writable.
+ * The control for entering or clearing the access token. If the peer isn't configured with a token, this renders only a
+ * "writable" or "read-only" label.
  */
 export function TokenControl() {
   const { feed } = useSharedState()

@@ -29,7 +29,7 @@ export function JobList({
   return (
     <ul class="letters" aria-label={state === 'dead' ? 'Dead letters' : `${state} jobs`}>
       {jobs.map((job, at) => (
-        // A finished job has its own `state`, which overrides the list's.
+        // A finished job has its own `state` (`done` or `failed`), which overrides the state of the list.
         <JobItem key={job.token} job={{ state, ...job } as JobStatusRow} isOpen={at === 0} reload={reload} />
       ))}
     </ul>
@@ -69,7 +69,8 @@ export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: (
 
 function JobSummary({ job, isOpen }: JobProps) {
   const now = useNow()
-  // Keep the initial value, so that a newer job doesn't collapse a stack trace that the user is reading.
+  // Keep the initial `isOpen`. Otherwise, a newer job arriving at the top of the list would collapse a stack trace that
+  // the user is reading.
   const [wasOpen] = useState(isOpen)
   const { token, state, from, enqueuedAt, finishedAt, key, isLarge, progress, dueAt, error } = job
   const what = state === 'done' ? 'result' : 'input'

@@ -7,14 +7,17 @@ import { StateShape } from './text.js'
 /** `size` is the width and height of the drawing, and `radius` is the radius of the ring. */
 const size = 400
 const radius = 138
-/** Up to this many peers, every peer is labeled. Above that, only the local, selected and unhealthy peers are. */
+/**
+ * In a cluster of up to this many peers, every peer is labeled. In a larger one, only the local, selected and unhealthy
+ * peers are.
+ */
 const maxFullyLabeledPeers = 32
 const maxProblemLabels = 14
 const maxLabelLength = 22
 const lineHeight = 13
 /** An upper bound on the width of a character in a label. */
 const characterWidth = 7
-/** If there are more suspicions than this, their lines are drawn faintly. */
+/** If there are more membership messages than this, the lines that represent suspicions are drawn faintly. */
 const maxOpaqueSuspicionLines = 60
 
 /** A peer's position in the drawing. */

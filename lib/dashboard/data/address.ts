@@ -12,13 +12,13 @@ export function routeURL(path: string, protocol: 'http' | 'ws' = 'http'): URL {
 }
 
 /**
- * Finds out why the feed can't connect. A page can't see the response to a rejected WebSocket handshake, so this sends
- * an ordinary request to the same route.
+ * Returns a user-facing explanation of why the live feed can't connect. Browsers don't expose the response to a
+ * rejected WebSocket handshake, so this sends an ordinary HTTP request to the same route.
  */
 export async function diagnoseConnection(): Promise<string> {
   try {
     const response = await fetch(routeURL('/live'), { method: 'POST', cache: 'no-store', redirect: 'error' })
-    // A 405 comes from the peer itself, which means that ordinary requests do reach it.
+    // The peer responds to this POST with 405, so that status shows that ordinary HTTP requests do reach the peer.
     if (response.status === 405) return 'A proxy between this page and the peer does not forward WebSockets.'
     const { error } = (await response.json()) as { error?: { message?: string } }
     return `The peer rejected the connection: ${error?.message ?? `status ${response.status}`}.`

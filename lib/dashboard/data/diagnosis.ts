@@ -17,8 +17,8 @@ interface PageDiagnosis extends Diagnosis {
 /** Peers that fail within this window may have a common cause. */
 const failureWindowMs = 10_000
 /**
- * A group of failures is only reported if it has at least `minGroupSize` peers and makes up `minGroupFraction` of the
- * cluster.
+ * Peers that failed at about the same time are only reported as a group if there are at least `minGroupSize` of them,
+ * and they make up at least `minGroupFraction` of the cluster.
  */
 const minGroupSize = 3
 const minGroupFraction = 0.1
@@ -78,7 +78,10 @@ export function diagnose(
   return { level: 'good', lines: [`${known.length} of ${known.length} peers alive, no suspicions.`] }
 }
 
-/** Describes the first problem of each kind. A peer's details panel lists all of its problems. */
+/**
+ * Returns one sentence per kind of problem, describing its first occurrence. The full list for each peer is in that
+ * peer's details panel.
+ */
 function describeProblems(self: string, problems: readonly ProblemRow[]): string[] {
   const firsts = problems.filter(({ kind }, at) => problems.findIndex((other) => other.kind === kind) === at)
   return firsts.map(({ peer, kind, cause, remedy }) => {

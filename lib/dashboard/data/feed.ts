@@ -13,7 +13,7 @@ import { routeURL, diagnoseConnection } from './address.js'
 
 const maxActivityEntries = 2_000
 const maxKeys = 1_000
-/** Maximum number of samples per job name, which covers five minutes. */
+/** Maximum number of throughput samples kept per job name, which covers five minutes. */
 const maxJobSamples = 150
 /** Delay before reconnecting. It doubles with each attempt, up to `maxRetryDelayMs`. */
 const initialRetryDelayMs = 250
@@ -22,7 +22,10 @@ const maxRetryDelayMs = 5_000
 /** A part of the feed that components can listen to. */
 export type Topic = TableName | 'status' | 'history' | 'keys' | 'stream'
 
-/** The state of the connection. `denied` means that reading needs a token, and none or a wrong one was sent. */
+/**
+ * The state of the connection. `denied` means that the peer requires an access token for reading, and the page didn't
+ * send a valid one.
+ */
 export type ConnectionStatus = 'connecting' | 'live' | 'lost' | 'denied'
 
 /** The metrics for one job name at one point in time. Rates are per second, summed over all its workers. */
@@ -37,7 +40,7 @@ export class Feed {
   status: ConnectionStatus = 'connecting'
   /** When the last message arrived, as a `performance.now()` value, or 0 if none has. */
   receivedAt = 0
-  /** Up to `maxEntries` activity entries, oldest first. */
+  /** Up to `maxActivityEntries` activity entries, oldest first. */
   activity: ActivityEntry[] = []
   /** Number of activity entries that the peer dropped because there were too many. */
   missed = 0
@@ -162,7 +165,7 @@ export class Feed {
       this.#notify('history')
     }
     if (stream) {
-      // The page assigns its own ids, because the peer's ids repeat after a restart.
+      // Assign local IDs, because the peer's IDs start over when it restarts.
       const numbered = stream.map((entry) => ({ ...entry, id: ++this.#lastActivityId }))
       this.activity = [...this.activity, ...numbered].slice(-maxActivityEntries)
       this.missed += missed
@@ -191,7 +194,7 @@ export class Feed {
 
   #sampleQueues(): void {
     const { queue, queues, workers, at } = this.mirror
-    // The rows are stale while the queue engine is unresponsive.
+    // Skip the sample if there is no queue, or if its engine is unresponsive and the job counts are stale.
     if (queue?.silentSince !== null) return
     for (const name of this.jobSamples.keys()) if (!queues.has(name)) this.jobSamples.delete(name)
     const rates = new Map<string, readonly [done: number, failed: number]>()
@@ -218,7 +221,10 @@ export class Feed {
   }
 }
 
-/** Returns a unique ID for a key and its owner. Owner names never contain NUL. */
+/**
+ * Returns a unique ID for a key and its owner (a peer or a shared data structure). NUL is a safe separator, because
+ * owner names never contain it.
+ */
 export function keyId({ peer, key }: { readonly peer: string; readonly key: string }): string {
   return `${peer}\0${key}`
 }

@@ -35,13 +35,13 @@ export function useFeed(...topics: readonly Topic[]): Feed {
   return feed
 }
 
-/** Delay between a response and the next request. */
+/** Delay between a polling response and the next request. */
 const pollIntervalMs = 2_000
 
 /**
  * Polls a path with GET requests. Returns the latest JSON response, a function that reloads immediately, and the error
- * from the last request, if any. Polling stops if the peer rejects the request's options, or if `isFinal` returns true
- * for a response.
+ * from the last request, if any. Polling stops if the peer responds with `ERR_OPTION`, or if `isFinal` returns true for
+ * a response.
  */
 export function usePolling<T>(
   path: string,

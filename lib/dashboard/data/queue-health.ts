@@ -1,4 +1,4 @@
-/** Turns a queue's job counts into health findings for operators. */
+/** Turns a queue's job counts into problem descriptions for operators. */
 import type { QueueRow, QueueState } from '../../http/live/protocol.js'
 import { formatCount, escapeInvisible } from './format.js'
 
@@ -12,7 +12,7 @@ export interface QueueFinding {
   readonly link: string
 }
 
-/** Maximum number of findings of each kind. */
+/** Maximum number of sentences about each kind of queue problem. */
 const maxFindingsPerKind = 3
 
 /** Returns a link to the Queues view, optionally showing a list of jobs or a single job. */
@@ -28,8 +28,9 @@ export function formatTotal(rows: readonly QueueRow[], state: CountedState): str
 }
 
 /**
- * Returns the job names that have dead letters or no worker, worst first. If there is no worker, jobs that JetStream
- * reports as running are treated as waiting.
+ * Returns the job names that have dead letters, and those that have no worker, each sorted by job count in descending
+ * order. For a name without a worker, running jobs are counted as waiting, because JetStream can still report them as
+ * running.
  */
 export function findUnhealthyQueues(rows: readonly QueueRow[]): { dead: QueueRow[]; unserved: QueueRow[] } {
   return {

@@ -86,7 +86,10 @@ function ClusterStats() {
   )
 }
 
-/** The queue's headline statistics. Each one links to the job name that contributes most to it. */
+/**
+ * The queue's headline statistics. Each one links to the most affected job name, such as the one with the most dead
+ * letters.
+ */
 function QueueStats() {
   const { queue, queues } = useFeed('queues', 'status').mirror
   const now = useNow()

@@ -11,8 +11,8 @@ import { Text } from '../components/text.js'
 const maxDeadLetters = 100
 
 /**
- * The newest dead letters for one job name, on engines that don't support paginated lists. Reading them is expensive
- * for the engine's server, so they are only reloaded when their count changes or the user refreshes.
+ * Lists the newest dead letters for one job name, on queue engines that don't support pagination. The query is
+ * expensive for the broker, so the list is only reloaded when the dead letter count changes or the user refreshes it.
  */
 export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: QueueRow }) {
   const { feed } = useSharedState()

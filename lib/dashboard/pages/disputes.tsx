@@ -10,7 +10,8 @@ interface Dispute {
   /** The membership messages about this peer, newest first. */
   readonly rumours: readonly MembershipUpdateRow[]
   /**
-   * Whether another peer reports a worse state for it than the local peer sees, and that report hasn't been refuted.
+   * Whether the peers disagree: another peer has an unrefuted report of a worse state (suspect or dead) than the local
+   * peer sees.
    */
   readonly isOpen: boolean
 }
@@ -106,7 +107,10 @@ function VerdictLine({
   )
 }
 
-/** Groups membership messages by subject. Open disputes come first, and then the most recent. */
+/**
+ * Groups membership messages by the peer that they are about. Peers whose state is still in dispute come first,
+ * followed by those with the most recent messages.
+ */
 function findDisputes(rumours: readonly MembershipUpdateRow[], peers: ReadonlyMap<string, PeerRow>): Dispute[] {
   const about = new Map<string, MembershipUpdateRow[]>()
   for (const update of rumours) about.set(update.about, [...(about.get(update.about) ?? []), update])

@@ -51,8 +51,8 @@ export function JobDetails({ token, close }: { readonly token: string; readonly 
 }
 
 /**
- * Whether polling can stop. Only unfinished jobs are polled, because RabbitMQ has to scan all dead letters to look up
- * any other job.
+ * Whether polling a job's status can stop. Only waiting, delayed and running jobs are polled, because on RabbitMQ,
+ * looking up a job in any other state scans all dead letters.
  */
 function isSettled({ state }: JobStatusRow): boolean {
   return state !== 'waiting' && state !== 'delayed' && state !== 'running'

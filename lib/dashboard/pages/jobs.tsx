@@ -13,7 +13,7 @@ import { Text } from '../components/text.js'
 /** Number of jobs per page. */
 const pageSize = 20
 
-/** Returns the state whose list is shown first when a job name is opened. */
+/** Returns the job state whose list is shown first when the user selects a job name. */
 export function defaultJobState(row: QueueRow): JobState {
   return countedStates.findLast((each) => (row[each] ?? 0) > 0) ?? 'running'
 }
@@ -111,8 +111,8 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
   if (problem?.startsWith('ERR_OPTION') === true) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
-  // Hide the next page if all delayed jobs are shown, because an embedded queue would needlessly scan the delayed jobs
-  // of every other name.
+  // Offer no next page if all delayed jobs are already shown. To fetch that empty page, an embedded queue would scan
+  // the delayed jobs of every other name.
   const next =
     state === 'delayed' && cursors.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
       ? undefined

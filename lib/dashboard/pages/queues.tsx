@@ -12,7 +12,7 @@ import { Panel, Text } from '../components/text.js'
 
 /** Size of the sparkline that shows the number of waiting jobs. */
 const [width, height] = [120, 18]
-/** Minimum number of samples that the sparkline's width represents, which is one minute. */
+/** The sparkline's width always represents at least this many samples, which cover one minute. */
 const minSparklineSamples = 30
 const noJobs = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
 
@@ -28,7 +28,7 @@ export function QueuesView({ query }: { readonly query: URLSearchParams }) {
   const { queue, queues } = mirror
   const columns = buildColumns(jobSamples, useNow())
   const rows = sortRows(queues.values(), columns, sorting, ({ key }) => key)
-  // A job name with no jobs or workers has no row, but may still have outcomes.
+  // A job name with no jobs or workers has no row. Use an empty one, because its finished jobs can still be listed.
   const row = chosen === undefined || queue === null ? undefined : (queues.get(chosen) ?? { ...noJobs, key: chosen })
   const empty =
     queue === null

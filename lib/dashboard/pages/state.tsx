@@ -204,12 +204,12 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
   )
 }
 
-/** Returns the map's name if the owner is a shared map, or undefined otherwise. */
+/** Returns the map's name if a key's owner is a shared map (`map <name>`), or undefined otherwise. */
 function parseMapName(owner: string): string | undefined {
   return owner.startsWith('map ') ? owner.slice(4) : undefined
 }
 
-/** Whether an owner is a shared data structure rather than a peer. */
+/** Whether a key's owner is a shared map, a presence list or the counters, rather than a peer. */
 function isSharedOwner(owner: string): boolean {
   return owner === 'counters' || /^(map|presence) /.test(owner)
 }

@@ -24,7 +24,9 @@ import {
 import { getRouteIndex, type ShardRouter } from './routes.js'
 import type { Placement } from '../placement.js'
 
-/** A request up to this size fits in one message, even if its ownership token is replaced. */
+/**
+ * A request up to this size fits in one message, even if a retry replaces its shard ownership token with a longer one.
+ */
 const maxSmallRequestBytes = maxFragmentBytes - 16
 
 export interface EntityCallerDeps {
@@ -41,7 +43,10 @@ export interface EntityCallerDeps {
 export class EntityCaller {
   readonly service: string
   readonly #deps: EntityCallerDeps
-  /** The number of pending calls for each key that must keep their order: large calls, and calls made after them. */
+  /**
+   * For each entity key, the number of pending calls that use sticky routing to stay in order. These are calls with
+   * large arguments, and any calls made while such a call is pending.
+   */
   readonly #orderedCallsByKey = new Map<string, number>()
   readonly #pendingCalls: KeyLimit
   #serial = 0
@@ -89,7 +94,8 @@ export class EntityCaller {
     const { maxPending, maxPayloadBytes } = work.settings
     const { clock } = work.router.port
     this.checkRunning()
-    // During shutdown, the last host only accepts calls from running methods. Other callers could delay it forever.
+    // If this peer is the last host and is shutting down, accept only calls made by running entity methods. Other
+    // callers could otherwise delay the shutdown forever.
     if (
       routes.isShuttingDown &&
       placement.fallbackHost !== undefined &&
@@ -188,7 +194,7 @@ function areSmallPrimitives(args: readonly unknown[]): boolean {
   return bytes <= maxSmallRequestBytes / 2
 }
 
-/** Whether a request failed before it started, because its host is gone. */
+/** Whether a request failed without having started, because its host is gone or no longer serves this entity type. */
 export function isHostUnreachable(error: unknown): boolean {
   if (!(error instanceof CallError) || error.maybeExecuted) return false
   return error.code === 'ERR_NO_WORKER' || error.code === 'ERR_DRAINING' || error.code === 'ERR_PEER_LOST'

@@ -24,7 +24,10 @@ export interface EntityClientDeps {
   readonly listeners: Set<() => void>
 }
 
-/** An entity's events, streamed from each successive owner. A slow reader applies backpressure to the owner. */
+/**
+ * An async iterator over an entity's events. If the entity moves, it reconnects to the new owner. A slow reader applies
+ * backpressure to the owner.
+ */
 export class EntityListener<Event> implements EntityEvents<Event> {
   readonly ready: Promise<void>
   readonly #deps: EntityClientDeps
@@ -87,13 +90,16 @@ export class EntityListener<Event> implements EntityEvents<Event> {
     }
   }
 
-  /** Resolves to a stream once the owner has confirmed it, or to undefined if the listener ends first. */
+  /**
+   * Connects to the entity's owner, retrying as needed. Resolves to the event stream once the owner has confirmed the
+   * subscription, or to undefined if the listener ends first.
+   */
   #connect(): Promise<ValueStream | undefined> {
     const { clock, caller, calls, routes } = this.#deps
     const { signal } = this.#endController
     const routeIndex = getRouteIndex(this.#key)
     const routeRequest = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
-    // A listener must not be aborted with the handler that created it.
+    // Leave the current handler's context, so that the listener isn't aborted along with the handler that created it.
     return outsideHandler(async () => {
       for (
         const startedAt = clock.now();

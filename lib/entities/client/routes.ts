@@ -9,18 +9,21 @@ import { getRetryDelayMs } from '../retry-delay.js'
 import { type Placement, shardCount, shardOf } from '../placement.js'
 import { RequestKind, type EntityRequest, getServiceNames } from '../wire.js'
 
-/** If a host doesn't respond within this time, the lookup is retried on whichever host is then assigned the shard. */
+/**
+ * The timeout for asking a host who owns a shard. After it, the lookup is retried on whichever host the shard is then
+ * assigned to.
+ */
 const locateTimeoutMs = 2_000
 
 /**
- * Returns a key's index in the route cache. Calls made inside a method have separate routes, because a closing shard
- * may still accept such calls.
+ * Returns an entity key's index in the route cache, which has two entries per shard. Calls made from inside an entity
+ * method (`isNested`) use the second one, because a closing shard may still accept such calls while it rejects others.
  */
 export function getRouteIndex(key: string, isNested = false): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
 
-/** The owner of a shard, as confirmed by that owner. */
+/** The peer that has confirmed that it owns a shard, and its ownership token. */
 export interface Route {
   readonly peer: string
   readonly token: number
@@ -28,11 +31,11 @@ export interface Route {
 
 /** A request from a call or listener to find a shard's owner. */
 export interface RouteRequest {
-  /** Waiting calls resume in this order, so that none overtakes an earlier one. */
+  /** The call's sequence number. Waiting calls resume in this order, so that none overtakes an earlier one. */
   readonly serial: number
   readonly dueAt: number
   readonly signal: AbortSignal | undefined
-  /** The calling handler. Aborting it ends the wait. */
+  /** The handler that made the call. If that handler is aborted, the call stops waiting for the owner. */
   readonly parent?: HandlerContext | undefined
   /** The delay before starting the lookup. It is ignored if a lookup is already in flight. */
   readonly delayMs: number

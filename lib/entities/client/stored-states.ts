@@ -45,8 +45,8 @@ async function listFromOneHost(deps: EntityClientDeps, request: EntityRequest): 
 }
 
 /**
- * Asks all hosts twice. A single round can miss a moving shard if its new host responds before the move and its old
- * host responds after it.
+ * Collects keys from all hosts, asking each of them twice. A single round could miss a shard that is moving, if its new
+ * host responds before the move and its old host responds after it.
  */
 async function listFromAllHosts(deps: EntityClientDeps, request: EntityRequest): Promise<string[] | undefined> {
   const askAll = () => Promise.all(deps.placement.servers.map(({ peer }) => requestKeys(deps, peer, request)))
@@ -65,8 +65,8 @@ async function requestKeys(
     reply = await caller.request<EntityReply>(calls.service, request, { target })
   } catch (error) {
     if (isHostUnreachable(error) || (error instanceof CallError && error.code === 'ERR_PEER_LOST')) return undefined
-    // Releases that don't support this request have no dedicated error code, so match their message, which can no
-    // longer change.
+    // Detect a host that is too old for this request by its error message. Those releases have no dedicated error code,
+    // and their message can no longer change.
     throw error instanceof CallError && error.message.includes('unknown request of entities:')
       ? hostTooOldError(target)
       : error

@@ -7,7 +7,10 @@ import type { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
 
-/** How long a method may keep running after it is aborted, and how long a move or a hook may take. */
+/**
+ * How long a method may keep running after it is aborted, or after its shard starts moving to another host. Also the
+ * time limit for a hook.
+ */
 export const defaultGraceMs = 30_000
 
 /** The dependencies that all entities on one host share. */
@@ -21,9 +24,9 @@ export interface HostDeps {
   /** Whether to include stack traces in errors sent to callers. */
   readonly stacks: boolean
   readonly counts: { open: number; waiting: number; listeners: number }
-  /** The size of the waiting calls' arguments, by key. */
+  /** The total size of the arguments of waiting calls, by entity key. */
   readonly heldBytes: KeyLimit
-  /** The open entities, by the earliest time their idle timeout can expire. */
+  /** The idle timeouts of the open entities, ordered by the earliest time at which each can expire. */
   readonly idleTimers: Pick<Deadlines<DeadlineItem & { closeIfIdle(): void }>, 'add' | 'remove'>
   readonly slices: ClockedSlices
   /** Used to yield after methods have blocked the event loop. */
@@ -45,7 +48,10 @@ export interface ShardContext {
   readonly ownership: Ownership
   /** Whether the shard is being released or was lost, in which case each entity closes after its current call. */
   readonly isClosing: boolean
-  /** Whether the keep-open manager must compare the open entities with the stored keep-open list. */
+  /**
+   * Whether `KeepOpenManager` must rescan this shard, comparing its open entities with the stored list of entities that
+   * have `keepOpen()` in effect.
+   */
   needsKeepOpenScan: boolean
   publish(key: string, event: Uint8Array): void
   /**

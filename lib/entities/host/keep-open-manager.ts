@@ -6,13 +6,16 @@ import { noResult } from './replies.js'
 import type { Shard } from './shard.js'
 
 /**
- * The maximum interval between scans for shards with keep-open entities. Each scan also retries the entities that
- * failed to open.
+ * The maximum interval between scans for shards that have entities with `keepOpen()` in effect. Each scan also retries
+ * the entities that failed to open.
  */
 const scanIntervalMs = 5_000
-/** The delay after a wake-up, so that a burst of wake-ups causes only one scan. */
+/** The delay between a `wake()` call and the scan, so that a burst of calls causes only one scan. */
 const debounceMs = 10
-/** Maximum concurrent store operations: enough to batch requests, but few enough for calls to interleave. */
+/**
+ * The maximum number of concurrent store operations. It is high enough for requests to be batched, but low enough that
+ * ordinary entity calls aren't starved.
+ */
 const maxConcurrentOperations = 128
 /** Maximum number of entities that open concurrently in one shard. */
 const maxConcurrentOpens = 4
@@ -68,7 +71,10 @@ export class KeepOpenManager {
     })
   }
 
-  /** Retries with backoff. The delay is a tenth of the time since the last wake-up. */
+  /**
+   * Schedules another scan with backoff. The delay is a tenth of the time since the last {@link wake} call, limited to
+   * between `debounceMs` and `scanIntervalMs`.
+   */
   #retry(): void {
     this.#scheduleScan(Math.min(Math.max(debounceMs, (this.#deps.clock.now() - this.#lastWakeAt) / 10), scanIntervalMs))
   }
@@ -125,7 +131,8 @@ export class KeepOpenManager {
       if (!isInUse) await Promise.race([loaded, opened])
       return [opened]
     })
-    // Scan the shard again, either to retry a failed open or to remove its marker if it has no keep-open entities left.
+    // Scan the shard again if the entity didn't end up being kept open. The scan retries a failed open, or removes the
+    // shard's keep-open marker if it has no such entities left.
     if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeepOpenScan = true
   }
 

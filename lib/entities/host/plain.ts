@@ -18,7 +18,10 @@ export function clonePlain(plain: unknown): unknown {
   return copy
 }
 
-/** Whether `value` is deeply equal to the plain value `plain`, including the order of their keys. */
+/**
+ * Whether `value` is deeply equal to `plain`, including the order of their keys. `plain` must contain only plain
+ * objects, arrays and primitives.
+ */
 export function equalsPlain(plain: unknown, value: unknown): boolean {
   if (typeof plain !== 'object' || plain === null) return Object.is(plain, value)
   if (Array.isArray(plain)) {

@@ -18,11 +18,11 @@ import { type Outcome, outcomeSize } from './replies.js'
 const readsBeforeCaching = 3
 const maxEventBytes = 8 << 20
 /**
- * The maximum total size of the results and events that may wait for one write, in bytes. Above it, the next call waits
- * for that write.
+ * Results and events are held back until the state is stored. This limits their total size per write, in bytes. Above
+ * it, the next call doesn't start until a write has finished.
  */
 const maxCommitBytes = 4 << 20
-/** Memory overhead of a call that is waiting for a write, excluding its result. */
+/** The estimated memory overhead of a call whose result is held back for a write, excluding the result itself. */
 const callOverheadBytes = 1_024
 
 const outOfContextRemedy =
@@ -55,7 +55,10 @@ export class EntityState {
   closeReason: CloseReason | undefined
   readonly #instance: { markLost(): void }
   #controller: AbortController | undefined
-  /** The state after the last invocation, which may not be stored yet. Undefined for the initial state. */
+  /**
+   * The state after the last invocation, which may not have been written yet. Undefined if the entity still has its
+   * initial state.
+   */
   #latestState: StoredState | undefined
   #bytes: Uint8Array
   #storedState: LoadedState
@@ -89,7 +92,7 @@ export class EntityState {
     return this.#controller.signal
   }
 
-  /** Whether the entity has a state other than the unstored initial state. */
+  /** Whether the entity has state of its own, rather than just the initial state, which isn't stored. */
   get exists(): boolean {
     return this.#latestState !== undefined
   }
@@ -114,7 +117,10 @@ export class EntityState {
     return !this.isLost && this.shard.ownership.isValid()
   }
 
-  /** Aborts the signal. Returns the close reason, which is the one from the first call. */
+  /**
+   * Marks the entity as closing, and aborts its `signal`. Returns the close reason. If this is called more than once,
+   * the first reason is kept.
+   */
   end(closeReason: CloseReason): CloseReason {
     if (closeReason === 'lost') this.isLost = true
     this.closeReason ??= closeReason
@@ -151,7 +157,8 @@ export class EntityState {
   checkOutOfContextState({ outOfContextState }: Invocation): void {
     if (outOfContextState === undefined) return
     if (!outOfContextState.isWritten && this.#isUnchanged(outOfContextState.value)) {
-      // This is only a warning, because the code may be a timer that just reads the state.
+      // An outdated read causes only a warning, because the code may be a timer that is supposed to see the state
+      // without the running method's changes.
       if (!outOfContextState.isStale) return
       const { definition, warn } = this.shard.host
       const what =
@@ -277,8 +284,8 @@ export class EntityState {
   }
 
   /**
-   * Compares the value with a freshly decoded copy, because decoding and encoding again may not reproduce the same
-   * bytes.
+   * Whether `value` equals the current state. It is compared with a re-encoded copy instead of the stored bytes,
+   * because decoding and encoding again may not reproduce those bytes.
    */
   #isUnchanged(value: unknown): boolean {
     if (this.#equalsCached(value)) return true
@@ -291,11 +298,12 @@ export class EntityState {
   }
 
   /**
-   * Encodes a state. Returns `known` if the bytes are equal. Otherwise returns an unpooled copy, because a pooled
-   * Buffer would keep its whole pool in memory.
+   * Encodes a state. If the result has the same bytes as `known`, returns `known`. Otherwise, returns an unpooled copy,
+   * because a pooled `Buffer` would keep its whole pool in memory.
    */
   #encode(value: unknown, known?: Uint8Array): Uint8Array {
-    // State that was stored under a higher limit must remain readable.
+    // Allow the current size even if it exceeds `maxStateBytes`, so that methods can still read a state that was stored
+    // under a higher limit.
     const maxBytes = Math.max(this.shard.host.settings.maxStateBytes, known?.length ?? 0)
     const bytes = asTransientBytes(encodeValue(value, maxBytes))
     return known !== undefined && Buffer.compare(bytes, known) === 0 ? known : new Uint8Array(bytes)
@@ -311,8 +319,8 @@ function newCommit(): Commit {
 }
 
 /**
- * The `entity` object that methods and hooks receive. Code belongs to the running invocation if it runs in that
- * invocation's async context.
+ * The `entity` object that methods and hooks receive. It uses the async context to distinguish the running method or
+ * hook, which may change the state, from other code such as timers, which may not.
  */
 class EntityView implements Entity {
   readonly #state: EntityState

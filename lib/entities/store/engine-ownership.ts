@@ -23,12 +23,13 @@ const keysPerPage = 100
 const noState: LoadedState = { revision: 0, state: undefined }
 
 /**
- * A shard that the engine lists as owned by this host. Once a later owner has loaded an entity's state, this owner
- * can't change it, even if it believes that its lease is still valid. Three rules ensure this:
+ * This host's ownership of a shard, as recorded in the queue engine. Once a later owner has loaded an entity's state,
+ * this owner can't change it, even if it believes that its lease is still valid. Three rules ensure this:
  *
- * - Loading rewrites a value written by another owner, so any write based on an earlier revision fails. This owner's
- *   own value is rewritten only after a write with an unknown outcome, which may still arrive.
- * - Each value contains its writer's token, so an earlier owner that loads it late notices the later owner.
+ * - Loading a value that another owner wrote rewrites it, which changes its revision, so that owner's later
+ *   compare-and-set writes fail. A value that this owner wrote is rewritten only after a write with an unknown outcome,
+ *   which may still arrive.
+ * - Each value contains its writer's fencing token, so an earlier owner that loads it late notices the later owner.
  * - A key without a value has neither a revision nor a token, so its first write stores a placeholder, checks who owns
  *   the shard, and only then stores the state. A later owner either took over before that check or finds the
  *   placeholder.
@@ -46,8 +47,8 @@ export class EngineOwnership implements Ownership {
    */
   readonly #uncertainKeys = new Set<string>()
   /**
-   * The write of the shard's keep-open marker. All keys that are added before the next `keptKeys` call share this
-   * write.
+   * The write of the marker that says that this shard has `keepOpen()` entities. All keys that are added before the
+   * next `keptKeys` call share this one write.
    */
   #shardMarkerWrite: Promise<void> | undefined
 
@@ -106,8 +107,8 @@ export class EngineOwnership implements Ownership {
   }
 
   /**
-   * Lists the keep-open keys, and removes the shard's marker if there are none. Adding a key concurrently rewrites the
-   * marker, so that it isn't lost.
+   * Lists the keys that have `keepOpen()` in effect. If there are none, removes the marker that says that the shard has
+   * such keys. A key that is added concurrently rewrites that marker, which makes the removal fail.
    */
   async keptKeys(): Promise<string[]> {
     const { values, groups } = this.#deps
@@ -150,8 +151,8 @@ export class EngineOwnership implements Ownership {
   }
 
   /**
-   * Writes or removes a state once the write limit allows it. If the lease ended during the wait, the write is dropped,
-   * because it would only delay later writes.
+   * Writes or removes a state, after waiting until the total size of the writes in flight is within its limit. If the
+   * lease has ended by then, the write is dropped, because it would only delay later writes.
    */
   async #write(key: string, expected: number, state: StoredState | undefined): Promise<number | undefined> {
     const { values, groups, writes } = this.#deps
@@ -179,7 +180,8 @@ export class EngineOwnership implements Ownership {
     const placeholder = encodeState({ token: this.token, state: undefined })
     let revision = await values.replace(groups.states, key, 0, placeholder)
     if (revision === undefined) {
-      // A placeholder written by an earlier instance of the entity may have arrived late.
+      // The key has a value after all. It may be a placeholder that was written the last time the entity was open and
+      // that arrived late, in which case it can be replaced.
       const found = await values.get(groups.states, key)
       const value = found && decodeState(found.bytes)
       if (value !== undefined && (value.state !== undefined || value.token > this.token)) return undefined

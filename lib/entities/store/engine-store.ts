@@ -22,7 +22,10 @@ import { Semaphore } from '../../common/async/semaphore.js'
  */
 const maxPendingWriteBytes = 2 << 20
 
-/** The semaphore that all entity types on a peer share. It has its own class because the peer looks it up by class. */
+/**
+ * Limits the size of the state writes in flight, across all of a peer's entity types. It has its own class because
+ * `port.getOrCreate` uses the class as its key.
+ */
 class StateWriteSemaphore extends Semaphore {}
 
 export interface EngineStoreDeps {
@@ -46,7 +49,7 @@ export class EngineEntityStore implements EntityStore {
   readonly #otherLeases: LeaseMonitor
   readonly #endController = new AbortController()
   #lease: HostLease | undefined
-  /** The queue's identity (`#identity`) and database ID (`#place`), as hosts advertise them. */
+  /** The queue's identity (`#identity`) and database ID (`#databaseId`), as hosts advertise them. */
   #identity = ''
   #databaseId = ''
   #isSweeping = false
@@ -162,8 +165,8 @@ export class EngineEntityStore implements EntityStore {
   async #holdLeases(): Promise<void> {
     const { clock, values, groups, events, onError } = this.#deps
     const { signal } = this.#endController
-    // A host on release 1.2.0 with the same peer name would revoke this lease immediately. Setting `waitsForLease`
-    // prevents that.
+    // If another process uses the same peer name, set `waitsForLease`. Otherwise, a host on release 1.2.0 with that
+    // name would revoke this lease immediately.
     const value = (): LeaseValue => ({
       ...this.#ownLease,
       waitsForLease: this.#ownLease.waitsForLease || this.#otherLeases.hasNameConflict,
@@ -201,8 +204,8 @@ export class EngineEntityStore implements EntityStore {
   }
 
   /**
-   * Reads or creates the queue's identity. A hash of the directory's identity is appended, because a copied directory
-   * has the same stored identity but separate state.
+   * Reads or creates the queue's identity. For a directory queue, the result also includes a hash that identifies the
+   * directory, because a copied directory has the same stored identity but separate state.
    */
   async #readIdentity(): Promise<string> {
     const { values, groups } = this.#deps
@@ -219,8 +222,8 @@ export class EngineEntityStore implements EntityStore {
   }
 
   /**
-   * Checks the other hosts' leases and rereads `place`, because a database can move at runtime while keeping its
-   * address.
+   * Revokes the leases of hosts that are gone. Also rereads the database ID, because a database can move to another
+   * server behind the same address while this host is running.
    */
   #sweepLeases(): void {
     const { clock, events, onError } = this.#deps

@@ -19,9 +19,11 @@ export function getGroupNames(type: string) {
     owners: `entities/${type}/owners`,
     /** The state of each entity, by key. */
     states: `entities/${type}/states`,
-    /** A marker for each shard that has a key in `kept`. Outdated markers may remain. */
+    /**
+     * A marker for each shard that has at least one entity with `keepOpen()` in effect. Outdated markers may remain.
+     */
     keptShards: `entities/${type}/kept`,
-    /** A marker for each key whose entity is kept open. Outdated markers may remain. */
+    /** For one shard, a marker for each key whose entity has `keepOpen()` in effect. Outdated markers may remain. */
     kept: (shard: number) => `entities/${type}/kept/${shard}`,
   } as const
 }
@@ -66,8 +68,8 @@ export function encodeLease({ peer, host, leaseMs, waitsForLease, place, site, i
 }
 
 /**
- * Release 1.2.0 doesn't store the incarnation as a field, so it is parsed from the host ID, where it follows the peer
- * name.
+ * Decodes a lease. Release 1.2.0 doesn't store the incarnation as a field, so for its leases, the incarnation is parsed
+ * from the host ID, where it follows the peer name.
  */
 export function decodeLease(bytes: Uint8Array): LeaseValue {
   const [peer, host, leaseMs, waitsForLease, place = '', site = '', incarnation = Number(host.split(' ')[1])] =

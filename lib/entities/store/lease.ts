@@ -86,7 +86,8 @@ export class HostLease {
     const intervalMs = this.#leaseMs / renewalsPerLease
     let isOutcomeUnknown = false
     while (this.isValid()) {
-      // Align the renewals of all entity types to the same moments, so that they share a commit.
+      // Renew at multiples of the interval, so that the renewals for all entity types happen together and the engine
+      // can commit them in one batch.
       await sleep(
         clock,
         isOutcomeUnknown ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs),
@@ -95,7 +96,8 @@ export class HostLease {
       if (!this.isValid()) break
       try {
         if (isOutcomeUnknown) {
-          // Only the holder rewrites the value, so whichever revision is stored must be its own.
+          // The last renewal may or may not have been stored, so read the current revision. Only this host rewrites the
+          // lease, so it can adopt whichever revision it finds.
           const found = await values.get(group, this.id)
           if (found === undefined) break
           this.#revision = found.revision

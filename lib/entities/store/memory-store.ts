@@ -12,21 +12,24 @@ import type { EntityStore, StoreEvents } from './store.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 const requestTimeoutMs = 5_000
-/** How long hosts that start together have to discover each other. */
+/** How long a new host waits before it creates any shard, so that hosts that start together can discover each other. */
 const discoveryMs = 100
 /**
- * A host can't discover others while its event loop is blocked, so it must also complete this many iterations,
- * `iterationIntervalMs` apart.
+ * A host can't discover others while its event loop is blocked, so before creating a shard, it also waits for this many
+ * timer ticks, `iterationIntervalMs` apart.
  */
 const discoveryIterations = 4
 const iterationIntervalMs = 4
-/** How long the last host waits for a successor, which may not advertise the type until its `joined()` has resolved. */
+/**
+ * How long the last host waits for a new host to appear before it drops its state. A new peer may not advertise the
+ * entity type until its `joined()` has resolved.
+ */
 const successorWaitMs = 500
 /** A shard's state is sent in parts of about this size. */
 const maxPartBytes = 256 << 10
 /**
- * Maximum size of the state in transit to one peer, in bytes. It equals the largest send window, so any more would only
- * be queued.
+ * The maximum size of the state in transit to one peer, in bytes. It equals the largest send window for large call
+ * inputs, so any more would only be queued.
  */
 const maxSendingBytes = 1 << 20
 
@@ -53,8 +56,9 @@ interface IncomingTransfer {
  * Keeps shard ownership and entity state in memory when there is no queue. When a shard moves, its owner sends the
  * state to the next host.
  *
- * A host creates an empty shard only if none of the other hosts has it, and they all know the same peers and assign the
- * shard to this host. They then reject transfers of that shard, so no transfer can slip through between two responses.
+ * A host creates an empty shard only if every other host confirms that it doesn't have the shard, knows the same set of
+ * hosts, and assigns the shard to the asking host. Those hosts then reject transfers of that shard, so the shard can't
+ * move unnoticed from a host that hasn't responded yet to one that already has.
  */
 export class MemoryEntityStore implements EntityStore {
   readonly #deps: MemoryEntityStoreDeps
@@ -63,7 +67,10 @@ export class MemoryEntityStore implements EntityStore {
   /** This host's shards, including those that are being handed off. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #incomingTransfers = new Map<number, IncomingTransfer>()
-  /** Limits the bytes in flight to each peer. Too many concurrent transfers would all time out, on every retry. */
+  /**
+   * Limits the bytes of state in transit to each peer. Without a limit, many concurrent transfers would slow each other
+   * down until they all timed out, and the same would happen on every retry.
+   */
   readonly #sendLimitsByPeer = new Map<string, Semaphore>()
   readonly #discoveryEndsAt: number
   readonly #discoveryDone = deferred()
@@ -89,7 +96,8 @@ export class MemoryEntityStore implements EntityStore {
 
   async claim(shard: number): Promise<string | undefined> {
     const { port, registry } = this.#deps.router
-    // A peer that hasn't joined would assume that it is the only host.
+    // Don't claim a shard before joining the cluster and discovering the other hosts, or this peer would assume that it
+    // is the only host.
     if (!port.hasJoined || this.#deps.clock.now() < this.#discoveryEndsAt) return undefined
     if (this.#discoveryTicks < discoveryIterations && port.peer.livePeers().length > 0)
       await this.#discoveryDone.promise
@@ -145,7 +153,9 @@ export class MemoryEntityStore implements EntityStore {
     })
   }
 
-  /** Handles {@link RequestKind.isFree}. */
+  /**
+   * Handles {@link RequestKind.isFree}: returns whether this host agrees that `requester` may create the shard empty.
+   */
   isFree(shard: number, requester: string, view: number): boolean {
     return (
       !this.#shards.has(shard) &&
@@ -154,7 +164,10 @@ export class MemoryEntityStore implements EntityStore {
     )
   }
 
-  /** Handles {@link RequestKind.transfer}. The sender retries a transfer if the response was lost. */
+  /**
+   * Handles {@link RequestKind.transfer}: receives part of a shard's state, and returns whether it was accepted.
+   * Repeating a completed transfer succeeds, because the sender retries if the response was lost.
+   */
   receiveTransfer(shard: number, id: string, at: number, total: number, states: readonly TransferredState[]): boolean {
     let transfer = this.#incomingTransfers.get(shard)
     if (transfer?.id === id && transfer.states === undefined) return true
@@ -191,8 +204,8 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /**
-   * Sends a shard to whichever host it is currently assigned to. If there is no host, its state is lost. Hosts with a
-   * queue don't accept transfers, so the shard stays here until they are gone or this host stops.
+   * Sends a shard's state to whichever host the shard is currently assigned to. If there is no host, the state is lost.
+   * Hosts that have a queue don't accept transfers, so the shard stays here until they are gone or this host stops.
    */
   async #handOffShard(shard: number, ownership: MemoryOwnership): Promise<void> {
     const { placement, router, clock, type } = this.#deps
@@ -279,7 +292,10 @@ export class MemoryEntityStore implements EntityStore {
   }
 }
 
-/** Adds state for keys that have none, and returns those keys. After a partition, the receiver's state wins. */
+/**
+ * Adds the transferred states for keys that have none, and returns those keys. If both hosts have state for a key, as
+ * can happen after a network partition, the receiver's state wins.
+ */
 function addMissingStates(ownership: MemoryOwnership, states: readonly TransferredState[]): string[] {
   const missing = states.filter(([key]) => !ownership.states.has(key))
   for (const [key, version, isKept, bytes] of missing) {

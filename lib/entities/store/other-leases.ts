@@ -36,11 +36,11 @@ export class LeaseMonitor {
   readonly #deps: LeaseMonitorDeps
   /** The latest observed revision of each lease, by ID. There is at most one entry per lease in the queue. */
   readonly #observedLeases = new Map<string, ObservedLease>()
-  /** In-flight checks, each shared by all shards of a lease. */
+  /** The lease checks in flight, by lease ID. Concurrent claims for shards with the same lease share one check. */
   readonly #pendingChecks = new Map<string, Promise<string | undefined>>()
   /**
-   * Hosts whose lease was revoked after a refused connection. If such a host acquires a new lease, it must have been a
-   * firewall that refused the connection.
+   * The hosts whose lease was revoked because their port refused a connection. If such a host acquires a new lease, it
+   * is still running and a firewall must have refused the connection, so that isn't trusted as proof again.
    */
   readonly #revokedHosts = new Set<string>()
 
@@ -54,8 +54,9 @@ export class LeaseMonitor {
   }
 
   /**
-   * Resolves to the peer that holds a lease, or undefined if the lease has ended permanently. If the lease may have
-   * been copied along with the queue, resolves to this peer, where callers wait for it to expire.
+   * Resolves to the name of the peer that holds a lease, or undefined if the lease has ended permanently. If the lease
+   * may have been copied along with the queue, so that its holder may belong to another cluster, resolves to this
+   * peer's own name. Callers then keep retrying here until the lease expires.
    */
   findHolder(id: string): Promise<string | undefined> {
     const { values, group } = this.#deps
@@ -70,7 +71,10 @@ export class LeaseMonitor {
     return check
   }
 
-  /** Checks all leases, so that their expiry countdown starts before a shard is needed and stale ones are removed. */
+  /**
+   * Checks all other hosts' leases and revokes the stale ones. A lease's expiry is timed from when this host first sees
+   * it, so this also starts that countdown before one of its shards is needed.
+   */
   async sweep(ownId: string): Promise<void> {
     const known = [...this.#observedLeases.keys()]
     const leases = await this.#deps.values.all(this.#deps.group)
@@ -108,8 +112,8 @@ export class LeaseMonitor {
 
   /**
    * Whether this peer may connect to a lease holder. If the queue is a copy, the holder may still be serving the
-   * original, and connecting would merge the two clusters. A copied directory is detectable, but with a database
-   * server, the holder must be a known peer.
+   * original, and connecting would merge the two clusters. A copied directory can be detected by its `place`. A copied
+   * database can't, so with a database server, the holder must already be a known peer.
    */
   #mayConnect({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#deps
@@ -140,8 +144,8 @@ export class LeaseMonitor {
     // must have exited.
     if (peer === own.peer) return site === own.site
     if (router.registry.isAlive(peer) || !this.#mayConnect(observed.lease)) return false
-    // A refused connection proves that the holder is gone only if we dialed its socket, so the holder must share this
-    // network stack or be the member that this peer knows by that name.
+    // A refused connection proves that the holder is gone only if it went to the holder's own socket. So the holder
+    // must be in this network namespace, or be the same incarnation as the cluster member with that name.
     const isMember = incarnation === router.port.state.view.peer(peer)?.incarnation
     if (site !== networkNamespaceId(router.port) && (!isMember || mayDialWrongSocket(router.port, peer, site)))
       return false

@@ -28,8 +28,11 @@ export interface Ownership {
   /** Reads an entity's state without any side effects. */
   read(key: string): Promise<StoredState | undefined>
   /**
-   * Prevents earlier owners from changing an entity's state, like {@link Ownership.load}. It is safe to use on an open
-   * entity, because state that this owner has loaded keeps its revision. Resolves to false if it must be retried.
+   * Prevents earlier owners from changing an entity's state, like {@link Ownership.load}. Resolves to false if it must
+   * be retried.
+   *
+   * Unlike `load`, this may be called while the entity is open. It never rewrites a state that this owner has already
+   * loaded, so the revision that the entity's next write expects stays valid.
    */
   fence(key: string): Promise<boolean>
   /**
@@ -40,13 +43,13 @@ export interface Ownership {
    */
   save(key: string, before: LoadedState, state: StoredState | undefined): number | Promise<number | undefined>
   /**
-   * Resolves to the keys of the keep-open entities, possibly including outdated ones. If there are none, the shard is
-   * removed from {@link EntityStore.keptShards}.
+   * Resolves to the keys of the entities that have `keepOpen()` in effect, possibly including some that no longer do.
+   * If there are none, the shard is removed from {@link EntityStore.keptShards}.
    */
   keptKeys(): Promise<string[]>
   /**
-   * Removes a key from {@link Ownership.keptKeys}. Call this only during an invocation on an entity that isn't kept
-   * open.
+   * Removes a key from {@link Ownership.keptKeys}. Call this only from an invocation that has exclusive access to the
+   * entity, and only if `keepOpen()` isn't in effect for it.
    */
   removeKeptKey(key: string): Promise<void>
   /** Gives up ownership of the shard after its entities have closed. Never rejects. */
@@ -75,8 +78,8 @@ export interface EntityStore {
 /** The events that a store reports to its host. */
 export interface StoreEvents {
   /**
-   * Called once shards can be claimed. Hosts share state if they have the same `identity`, unless their `place` is
-   * known to differ.
+   * Called once shards can be claimed. Two hosts share the same state if they have the same queue `identity`, unless
+   * both know their database ID (`place`) and the IDs differ.
    */
   ready(identity: string, place: string): void
   /** Called when this host has lost all its shards. Resolves once their entities have closed. */

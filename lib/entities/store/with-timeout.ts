@@ -23,7 +23,7 @@ export function withTimeout(values: EngineValues, clock: Clock, ms: number): Req
 }
 
 function createTimeoutGuard(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> {
-  /** The pending calls by serial number, which ranges from `oldest` up to `next`. */
+  /** The pending calls by serial number. The numbers range from `oldest` up to, but not including, `next`. */
   const pending = new Map<number, { readonly sentAt: number; readonly reject: (error: Error) => void }>()
   let [oldest, next, oldestSince] = [0, 0, 0]
   let isTimerSet = false

@@ -1,20 +1,29 @@
-/** Decides which source to pull each log from. */
+/** Decides which peer to pull each log from. A peer that has offered a log is called a source of that log. */
 import type { Member } from '../membership/member.js'
 import type { LogPosition } from '../state/resync.js'
 import { maxListedLogs, type PullReassembler } from '../wire/pull.js'
 import type { PullWindow } from './window.js'
 
-/** A pull lists one log per this many bytes of its window, to keep the list small compared with the content. */
+/**
+ * A pull may request one log for every this many bytes of its window (the requested response size), which keeps the
+ * request small compared with the response.
+ */
 const bytesPerLog = 256
-/** Switching sources restarts a large value, so the new source must be this many times faster. */
+/**
+ * A partly received large value must be sent again from the start if its log is pulled from another peer. The log is
+ * therefore reassigned only to a peer that is this many times faster.
+ */
 const minSpeedupToSwitch = 2
 
-/** A peer that has offered logs. */
+/** A peer that has offered logs, which this peer can pull from it. */
 export interface PullSource {
   readonly member: Member
   readonly window: PullWindow
   readonly reassembler: PullReassembler
-  /** The log of the unfinished batch in `reassembler`, and the version that the batch follows. */
+  /**
+   * The log that the partly received batch in `reassembler` belongs to, and the local version of that log before the
+   * batch.
+   */
   unfinished: { readonly log: Member; readonly version: number } | undefined
   pull: OpenPull | undefined
 }
@@ -24,9 +33,9 @@ export interface OpenPull {
   /** The logs that are reserved for this pull, each with its position at the time of the request. */
   readonly logs: Map<Member, LogPosition>
   readonly bufferedBytes: number
-  /** Whether the source has been silent for too long, so that its logs can be requested from others. */
+  /** Whether the pull has timed out, so that its logs can be requested from other peers. */
   isLate: boolean
-  /** When the pull becomes late or, if it already is, when it is abandoned. */
+  /** When the pull times out. Once `isLate` is set, this is when the pull is abandoned. */
   dueAt: number
 }
 
@@ -38,25 +47,31 @@ export interface WantedLog {
    * repairs.
    */
   targetVersion: number
-  /** The highest version that was offered with many table records, or 0 if there is none. */
+  /**
+   * The highest version from an offer that was flagged as containing many table records, or 0 if there was no such
+   * offer.
+   */
   tableRecordsVersion: number
-  /** The highest event count that any source has reported. */
+  /** The highest number of events that any offer has reported for this log. */
   eventCount: number
-  /** Whether a source has reported the log's owner as stopped, in which case the log no longer grows. */
+  /** Whether an offer has reported that the log's owner has stopped, in which case the log no longer grows. */
   hasOwnerStopped: boolean
   isRequested: boolean
-  /** The source that delivered the latest entries. */
+  /** The peer that delivered the latest entries of this log. */
   latestSource: PullSource | undefined
 }
 
 interface AssignmentLimits {
   /** How many additional pulls may start. */
   readonly pulls: number
-  /** Whether to try a source of unknown speed in preference to the fastest one. */
+  /** Whether to prefer a peer whose speed hasn't been measured yet to the fastest known one. */
   readonly mayTryNewSource: boolean
 }
 
-/** Distributes the logs that haven't been requested across the idle sources, fastest first. */
+/**
+ * Assigns each log that hasn't been requested yet to an idle peer that offered it. Spreads the logs evenly, and prefers
+ * faster peers.
+ */
 export function assignSources(
   logs: ReadonlyMap<Member, WantedLog>,
   limits: AssignmentLimits,
@@ -74,7 +89,8 @@ export function assignSources(
   const partialSources = new Set<PullSource>()
   const open: { log: Member; sources: PullSource[]; partialSource: PullSource | undefined }[] = []
   for (const [log, { offers, latestSource, isRequested }] of logs) {
-    // A resync stays with its source, because another one may have collected more tombstones and would restart it.
+    // Keep pulling a log that is being resynced from the same peer. Another peer may have garbage-collected more
+    // tombstones, which would restart the resync.
     const isBound = latestSource !== undefined && offers.has(latestSource) && log.maxVersion < log.gcVersion
     const sources = isBound ? [latestSource] : [...offers.keys()]
     const partialSource = findPartialSource(log, sources)
@@ -87,7 +103,8 @@ export function assignSources(
       !partialSources.has(source) && speedOf(source) > minSpeedupToSwitch * speedOf(partialSource)
     assign(log, [...sources.filter(isMuchFaster), partialSource].find(hasRoom))
   }
-  // A source drops its unfinished batch if a pull leaves out that log.
+  // A peer discards a partly sent batch if the next pull doesn't request that batch's log, so it gets other logs only
+  // in addition to that one.
   const isFree = (source: PullSource): boolean =>
     hasRoom(source) && (assigned.has(source) || !partialSources.has(source))
   for (const { log, sources, partialSource } of open) {
@@ -97,7 +114,9 @@ export function assignSources(
   return assigned
 }
 
-/** Returns the source that has sent the most bytes of a log's next value. */
+/**
+ * Returns the peer that has sent the largest part of a log's next value, or undefined if no peer has sent any of it.
+ */
 function findPartialSource(log: Member, sources: Iterable<PullSource>): PullSource | undefined {
   let partialSource: PullSource | undefined
   for (const source of sources) {

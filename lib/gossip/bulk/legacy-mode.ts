@@ -13,9 +13,9 @@ export class LegacyMode {
   readonly #memberList: MemberList
   /** The cached result of `isOn`, which is valid until `MemberList.changes` increases. */
   #cachedIsOn: { readonly changes: number; readonly isOn: boolean } | undefined
-  /** Per partner: the version of each log, by ID, when the latest full push started. */
+  /** For each recipient, the version that each log (by ID) had when the latest full push to that recipient started. */
   readonly #outgoingPushVersions = new WeakMap<Member, ReadonlyMap<number, number>>()
-  /** Per log: the version up to which other peers may be pushing it to this one. */
+  /** For each log, the version up to which other peers may be pushing it to this peer. */
   readonly #incomingPushVersions = new WeakMap<Member, number>()
 
   constructor(memberList: MemberList) {
@@ -31,28 +31,31 @@ export class LegacyMode {
     return this.#cachedIsOn.isOn
   }
 
-  /** Whether the mode is off, and the member is known to support pulls. */
+  /** Whether legacy mode is off, and the member is known to support pulls. */
   allowsPulls(member: Member | undefined): boolean {
     return !this.isOn && supportsPulls(member)
   }
 
-  // ---- as a source
+  // ---- as the sender
 
-  /** Whether a partner must receive these logs in a push, even if it supports pulls. */
+  /** Whether another peer must receive these logs in a push, even if it supports pulls. */
   requiresPush(partner: Member | undefined, needs: readonly MissingRange[]): boolean {
     if (this.isOn) return true
     const pushed = partner && this.#outgoingPushVersions.get(partner)
     return pushed !== undefined && needs.some(({ member, from }) => from < (pushed.get(member.identity.id) ?? 0))
   }
 
-  /** Records a full push. This includes one that the partner requested, since the mode may still be on there. */
+  /**
+   * Records the start of a push of all missing entries. This includes a push that the recipient requested, since legacy
+   * mode may still be on at the recipient.
+   */
   recordPush(partner: Member, needs: readonly MissingRange[]): void {
     this.#outgoingPushVersions.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))
   }
 
-  // ---- as a receiver
+  // ---- as the receiver
 
-  /** Whether other peers may be pushing a log to this one. */
+  /** Whether other peers may be pushing a log to this peer. */
   isBeingPushed(log: Member): boolean {
     return this.isOn || log.maxVersion < (this.#incomingPushVersions.get(log) ?? 0)
   }

@@ -6,10 +6,10 @@ import { Batches, sendOffer, type BulkDeps, type Range, type Recipient } from '.
 import type { MissingRange } from './missing-range.js'
 import { maxWindowBytes } from './window.js'
 
-/** Another batch isn't worth starting if fewer than this many bytes of the window remain. */
+/** Another batch isn't worth starting if fewer than this many of the requested bytes remain. */
 const minBatchBytes = 4 << 10
 
-/** A batch whose first `sent` bytes have been sent. */
+/** A batch that is being sent in parts. `sent` is the number of bytes sent so far. */
 export interface OpenBatch {
   readonly range: Range
   readonly bytes: Uint8Array
@@ -17,7 +17,8 @@ export interface OpenBatch {
 }
 
 /**
- * Sends one window of a pull, and then offers the rest.
+ * Responds to a pull: sends the requested number of bytes (one window), and then an offer message that lists the
+ * remaining logs.
  *
  * Batches are sent in small parts, so that the receiver sees progress on a large value and the closing offer can't
  * overtake it. A batch that is larger than the whole window stays unfinished, and the next pull continues it.
@@ -32,7 +33,7 @@ export class PullResponse {
   #bytesLeft: number
   #openBatch: OpenBatch | undefined
 
-  /** `unfinishedBatch` is the batch that this recipient's previous window didn't complete, if any. */
+  /** `unfinishedBatch` is the batch that the previous response to this recipient left partly sent, if any. */
   constructor(
     deps: BulkDeps,
     recipient: Recipient,
@@ -51,7 +52,7 @@ export class PullResponse {
       needs = [{ member: range.member, from: range.to }, ...needs.filter((need) => need !== continued)]
     }
     this.#batches = new Batches(deps, recipient, needs)
-    // The receiver starts timing the window when this empty part arrives.
+    // Send an empty part first. The receiver starts measuring throughput when it arrives.
     this.#sendPart({ offset: this.#openBatch?.sent ?? 0, hasMore: true }, [])
   }
 
@@ -106,7 +107,7 @@ export class PullResponse {
   }
 
   #finishResponse(now: number): void {
-    // The log of an unfinished batch comes first.
+    // If a batch is only partly sent, its log must come first in the offer, which is how the receiver identifies it.
     const logs = new Set([
       ...(this.#openBatch === undefined ? [] : [this.#openBatch.range.member]),
       ...this.#batches.remaining,

@@ -10,8 +10,9 @@ import { shouldSwitchToOffer, type PushExtent } from './repair-mode.js'
 export type PushRecipient = Recipient & { readonly canPull: boolean }
 
 /**
- * Sends the start of each log that is new to the recipient, and returns a push for the remainder. A recipient that
- * supports pulls also gets those logs' event counts, so that it can report the events it misses during the transfer.
+ * Sends the first entries of each log that is new to the recipient, and returns a `Push` that sends the rest. A
+ * recipient that supports pulls is also told the number of events in each new log, so that it can report the events it
+ * misses during the transfer.
  */
 export function startPush(
   deps: BulkDeps,

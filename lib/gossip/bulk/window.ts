@@ -1,14 +1,20 @@
-/** The target time to transfer one window. It is short because calls wait behind all data queued on a connection. */
+/**
+ * The target time for transferring one window, which is the data that one pull requests. It is short because calls wait
+ * behind all data queued on a connection.
+ */
 const targetWindowMs = 500
-/** The link idles for a round trip after each window, so a window is stretched to last this many round trips. */
+/**
+ * The link is idle for one round trip between pulls. On a high-latency link, the window is therefore enlarged so that
+ * its transfer takes this many round trips.
+ */
 const roundTripsPerWindow = 10
 const maxLatencyFactor = 4
 /** A burst can cross even a slow link instantly, so a window grows to at most this multiple of the last response. */
 const maxGrowthFactor = 16
-/** The maximum window size. The source enforces it even if a pull requests more. */
+/** The maximum size of the response to one pull. The sender enforces it even if a pull requests more. */
 export const maxWindowBytes = 16 << 20
 
-/** The number of bytes that a receiver requests from one source at a time. It adapts to recent throughput. */
+/** The number of bytes that one pull requests from a peer. It adapts to recent throughput. */
 export class PullWindow {
   readonly #minBytes: number
   #bytes: number
@@ -22,12 +28,15 @@ export class PullWindow {
     this.#bytes = this.#minBytes = minBytes
   }
 
-  /** The window size for a low-latency source. */
+  /** The window size in bytes, before any increase for high latency. */
   get bytes(): number {
     return this.#bytes
   }
 
-  /** Bytes per millisecond, including the wait for each window. Undefined until a response is long enough to time. */
+  /**
+   * The throughput in bytes per millisecond, including the latency of each pull. Undefined until a response has been
+   * large or slow enough to measure.
+   */
   get speed(): number | undefined {
     return this.#bytesPerMs
   }
@@ -37,7 +46,7 @@ export class PullWindow {
     return (this.#responseStartedAt ?? this.#requestedAt) - this.#requestedAt
   }
 
-  /** Starts a window and returns its size. */
+  /** Starts timing a pull, and returns the number of bytes to request. */
   open(now: number, roundTripMs = 0): number {
     this.#requestedAt = now
     this.#responseStartedAt = undefined
@@ -52,7 +61,10 @@ export class PullWindow {
     else this.#timedBytes += bytes
   }
 
-  /** Adjusts the window after a complete response. A small, fast response doesn't reveal the link's speed. */
+  /**
+   * Updates the window size and the throughput after a complete response. A small, fast response doesn't update the
+   * throughput, because it doesn't reveal the link's speed.
+   */
   close(now: number): void {
     const [bytes, tookMs] = [this.#timedBytes, Math.max(1, now - (this.#responseStartedAt ?? now))]
     const isSlow = tookMs > targetWindowMs

@@ -49,9 +49,12 @@ export class LeaveProtocol {
   readonly #localData: LocalData
   readonly #startedAt: number
   readonly #deadline: number
-  /** The members that have not confirmed everything. */
+  /** The pending receipt request for each member that hasn't yet confirmed both the local log and the tables. */
   readonly #receiptRequests = new Map<Member, ReceiptRequest>()
-  /** The addresses that were dialed to hand off the last copy and are still pending, and their response deadline. */
+  /**
+   * Set when this peer has the last copy of the state, and dials known addresses to find a peer to take it over. Holds
+   * the addresses that haven't responded or failed yet, and the deadline for a response.
+   */
   #successorDials: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
   /** The peers that may be missing local writes. Undefined while this peer is still waiting for receipts. */
@@ -87,7 +90,10 @@ export class LeaveProtocol {
     this.#successorDials?.addresses.delete(address)
   }
 
-  /** Redials when a connection closes: the request may be lost, and only a new dial shows whether a peer is there. */
+  /**
+   * Redials an address whose connection closed while this peer was looking for a peer to take over its state. The
+   * request may have been lost, and only a new dial shows whether a peer is running there.
+   */
   onConnectionClosed(address: string, now: number): void {
     if (this.#unconfirmedPeers === undefined && this.#successorDials?.addresses.has(address))
       this.#deps.requests.dial(address, now)
@@ -101,7 +107,10 @@ export class LeaveProtocol {
     if (request !== undefined) request.hasResponded = true
   }
 
-  /** Schedules a check, because a response, a death or a new member may have changed which peers must confirm. */
+  /**
+   * Schedules a check of whether leaving is finished. A response, a death or a new member may have changed which peers
+   * must confirm the local log.
+   */
   scheduleCheck(now: number): void {
     if (this.#unconfirmedPeers === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
   }
@@ -143,7 +152,10 @@ export class LeaveProtocol {
       )
   }
 
-  /** Dials the known addresses once. Returns whether a peer may still respond. */
+  /**
+   * Looks for a peer to take over the last copy of the state, by dialing the seeds and former members once. Returns
+   * whether one of them may still respond.
+   */
   #seekSuccessor(now: number): boolean {
     const { seeds, formerMembers, requests, joining } = this.#deps
     if (this.#successorDials === undefined) {
@@ -179,7 +191,7 @@ export class LeaveProtocol {
     return member.replication.ackedVersion >= this.#deps.memberList.self.maxVersion
   }
 
-  /** Whether a member has confirmed everything, or has definitely stopped. */
+  /** Whether a member has confirmed the whole local log and the tables, or has definitely stopped. */
   #isConfirmedOrStopped(member: Member): boolean {
     const { memberList } = this.#deps
     if (memberList.getByName(member.name) !== member) return true
@@ -204,7 +216,7 @@ export class LeaveProtocol {
       if (now >= request.dueAt || (offers && !request.hasOffered)) {
         const overConnection = !request.hasResponded && now >= request.firstAt + datagramTimeoutMs
         if (offers) this.#deps.tables.handOff(member, overConnection)
-        // A receipt also shows that the member is still running while it fetches the tables.
+        // Keep requesting receipts while the member fetches the tables, because they show that it is still running.
         if (!offers || request.hasOffered)
           this.#deps.requests.requestReceipt(member, overConnection ? 'stream' : 'datagram', now)
         request.hasOffered = offers

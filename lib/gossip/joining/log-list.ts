@@ -5,19 +5,19 @@ import { isPeerName } from '../identity.js'
 import { readName } from '../wire/message.js'
 
 /**
- * The join state of a log list's sender. The index in this array is the value on the wire.
+ * The join states that a peer can report to a joining peer. The index in this array is the value on the wire.
  *
  * - `complete`: the sender has its cluster's state. Releases that don't send a join state are treated as complete.
  * - `seeking`: the sender is waiting for its own seeds to respond, or for former members to contact it.
  * - `gathering`: the sender's seeds have responded, but none of them is complete.
- * - `receiving`: a complete peer has responded to the sender, and is its only source.
+ * - `receiving`: a complete peer has responded to the sender, which is copying the state from that peer.
  * - `rejected`: a seed rejects the sender. Earlier releases read this value as `gathering`.
  */
 export const joinStates = ['complete', 'seeking', 'gathering', 'receiving', 'rejected'] as const
 
 export type JoinState = (typeof joinStates)[number]
 
-/** Maximum number of source addresses in a log list. */
+/** Maximum number of addresses that a response suggests for a joining peer to query next. */
 export const maxSources = 16
 
 /**
@@ -30,11 +30,15 @@ export interface JoinProgress {
 }
 
 /**
- * The response to a joining peer, which lists all logs that the sender has. In a datagram, it lists no logs or sources.
+ * The response to a joining peer, which lists all logs that the sender has. If it is sent as a datagram, `logs` and
+ * `sources` are empty.
  */
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
-  /** The deep checksum of the sender's shared tables, or 0 if they are empty or replicated only through logs. */
+  /**
+   * The checksum of the sender's shared tables (`deepChecksum`), or 0 if they are empty or replicated only through
+   * logs.
+   */
   readonly tableChecksum: number
 }
 
@@ -47,8 +51,8 @@ export function writeLogList(
   now: number,
 ): void {
   writer.varint(members.length)
-  // A joining peer waits for each listed version. If the owner is gone, list only the version that this replica can
-  // serve.
+  // A joining peer waits until it has each log up to the version written here. If a log's owner is gone, write only the
+  // version that this replica can serve.
   for (const member of members) writeEntry(writer, member, now, member.isLive ? undefined : member.log?.gaplessVersion)
   if (progress.state === 'complete' && tableChecksum === 0) return
   const sources = progress.sources.filter(isPeerName).slice(0, maxSources)

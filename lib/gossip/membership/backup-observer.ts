@@ -5,7 +5,9 @@ import type { MemberList } from './member-list.js'
 import type { HeartbeatRotation } from './heartbeat-rotation.js'
 import type { Watchlist } from './watchlist.js'
 
-/** How far along the ring a peer acts as a backup for silent observers. */
+/**
+ * The maximum distance on the ring, in members, at which a peer acts as a backup for observers that have gone silent.
+ */
 const maxRingDistance = 16
 
 /**
@@ -22,7 +24,7 @@ export class BackupObserver {
   /** The earliest time for the next connectivity test. */
   #nextConnectivityTestAt = -Infinity
   #awaitsEcho = false
-  /** How much later than planned the echo was requested. */
+  /** How much later than planned the latest connectivity test started. */
   #testDelayMs = 0
 
   constructor(
@@ -39,7 +41,7 @@ export class BackupObserver {
     this.#watchlist = watchlist
   }
 
-  /** When the connectivity test is due, which is once two watched members are overdue. */
+  /** When to test this peer's own connectivity, which is once the heartbeats of two watched members are overdue. */
   get dueAt(): number {
     if (this.#memberList.liveCount <= this.#watchlist.regular.length) return Infinity
     return Math.max(this.#nextConnectivityTestAt, this.#twoMembersOverdueAt)
@@ -50,11 +52,11 @@ export class BackupObserver {
   }
 
   /**
-   * Tests connectivity by requesting an echo from this peer's observers. Until one arrives, this peer may be cut off
-   * itself, so it must not suspect additional members.
+   * Tests connectivity by requesting an echo message from this peer's observers. Until one arrives, this peer may be
+   * cut off itself, so it must not suspect additional members.
    *
    * @param soonest the earliest time at which a timer for `dueAt` could have run this check. Any delay since then is
-   * added to the silence of the additional members, so that skipping the timer doesn't slow down failure detection.
+   *   added to the silence of the additional members, so that skipping the timer doesn't slow down failure detection.
    */
   check(soonest: number, now: number): void {
     if (now < this.dueAt) return
@@ -64,7 +66,10 @@ export class BackupObserver {
     for (const member of this.#heartbeats.observers) this.#heartbeats.ping(member, now)
   }
 
-  /** Handles an echo by watching additional members, because the overdue ones may be their only observers. */
+  /**
+   * Handles an echo message, which proves that this peer isn't cut off. Starts watching additional members, because the
+   * members with overdue heartbeats may be their only observers.
+   */
   onEcho(now: number): void {
     const isNeeded = this.#awaitsEcho && now >= this.#twoMembersOverdueAt
     this.#awaitsEcho = false
@@ -94,7 +99,7 @@ export class BackupObserver {
   }
 }
 
-/** When the member that has been silent for the second-longest time was last heard from. */
+/** Returns the second-oldest of these members' last heartbeat times. */
 function getSecondOldestHeartbeat(members: readonly Member[]): number {
   let first = Infinity
   let second = Infinity

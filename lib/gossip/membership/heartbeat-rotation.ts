@@ -5,9 +5,15 @@ import type { PhiAccrualDetector } from './phi.js'
 
 /** Heartbeats alternate between observers when there are at least this many. */
 const minObserversToAlternate = 4
-/** How many heartbeats ahead a silent member's other observers can be, if this peer missed the last one sent to it. */
+/**
+ * How many heartbeats a member's other observers can be ahead of this peer, if this peer missed the last heartbeat sent
+ * to it.
+ */
 const maxObserverLeadBeats = 3
-/** How many heartbeats a member's exchange partners can be ahead of a peer that isn't one of its observers. */
+/**
+ * How many of a member's heartbeats the peers that it exchanges digests with can be ahead of a peer that isn't one of
+ * its observers.
+ */
 const maxPartnerLeadBeats = 10
 
 /**
@@ -52,32 +58,41 @@ export class HeartbeatRotation {
     return this.#config.heartbeatIntervalMs * (this.#isActive ? 2.2 : 1.2)
   }
 
-  /** The extra delay before suspecting a member, because alternating observers also start probing later. */
+  /**
+   * The extra delay before suspecting a member. When heartbeats alternate, each observer receives them less often and
+   * therefore also starts probing later.
+   */
   get suspicionDelayMs(): number {
     return this.#isActive ? this.#config.minSuspicionMs / 4 : 0
   }
 
-  /** How long a member is assumed to have been silent when a temporary watch starts, as after an unanswered request. */
+  /**
+   * When this peer starts watching a member temporarily, such as after an unanswered request, it assumes that the
+   * member has already been silent for this long.
+   */
   get initialWatchSilenceMs(): number {
     return this.#isActive ? this.#config.heartbeatIntervalMs : 0
   }
 
-  /** Tells a detector that the heartbeat has advanced by `beats`. */
+  /** Tells a failure detector that a member's heartbeat counter has advanced by `beats`. */
   recordHeartbeat(detector: PhiAccrualDetector, beats: number, now: number): void {
     if (this.#isActive) detector.heartbeat(now, Math.min(4, beats), 2)
     else detector.heartbeat(now)
   }
 
   /**
-   * The highest heartbeat that any peer can have received from a silent member. That peer would ignore a suspicion with
-   * a lower one.
+   * Returns the highest heartbeat that any peer can have received from a silent member. A suspicion must carry this
+   * value, because peers ignore a suspicion with a lower heartbeat than they have seen.
    */
   getMaxPossibleBeat(member: Member): number {
     if (!this.#isActive) return member.beat
     return member.beat + (member.liveness.isWatchedTemporarily ? maxPartnerLeadBeats : maxObserverLeadBeats)
   }
 
-  /** Restarts the timeout if the confirming observer received a later heartbeat, since the silence started after it. */
+  /**
+   * Called when another observer confirms a suspicion. Restarts the suspicion's timeout if that observer received a
+   * later heartbeat, because the member's silence only started then.
+   */
   onConfirmation(suspicion: Readonly<Suspicion>, beat: number, now: number): void {
     if (!this.#isActive || beat <= suspicion.latestBeat || beat > suspicion.beat + maxObserverLeadBeats) return
     suspicion.restart(beat, now - this.suspicionDelayMs)

@@ -3,7 +3,7 @@ import { hash32 } from '../../common/pure/hash.js'
 import type { Member } from './member.js'
 
 const minSlots = 16
-/** Size of the lookup cache. */
+/** The number of slots in the cache of lookups by name. */
 const cacheSize = 64
 
 /**

@@ -8,7 +8,7 @@ import { Reader, Writer } from '../wire/bytes.js'
 import { readName } from '../wire/message.js'
 import type { Member } from './member.js'
 
-/** How long these messages stay in their sender's log, for peers that missed the broadcast. */
+/** How long a suspect, dead or alive message stays in its sender's log, for peers that missed the broadcast. */
 export const membershipMessageTtlMs = 60_000
 
 /** Appends a suspect, dead or alive message about a member's heartbeat to the local log. */

@@ -5,9 +5,15 @@ import type { Member } from './member.js'
 import type { MemberList } from './member-list.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** Messages read within this time after waking may have been in a socket buffer for the entire sleep. */
+/**
+ * Messages that are read within this time after a suspension may have been in a socket buffer for the entire
+ * suspension.
+ */
 const staleInputMs = 1_000
-/** The delay between rounds of digests, and between groups of digests within a round. */
+/**
+ * After a suspension, members are queried with digests. `roundMs` is the delay between rounds of queries, and `groupMs`
+ * the delay between the groups of members within a round.
+ */
 const roundMs = 1_000
 const groupMs = 100
 
@@ -21,13 +27,16 @@ const groupMs = 100
 export class ResumeDetector {
   readonly #memberList: MemberList
   readonly #requests: ExchangeRequests
-  /** The shortest pause that is treated as sleep. */
+  /** The shortest gap in activity that is treated as a suspension of the process. */
   readonly #minSleepMs: number
   #activeAt: number
   #wokeAt = -Infinity
   #nextRound = Infinity
   #membersToQuery: Member[] = []
-  /** The heartbeat of each member not heard from since the sleep, recorded after the buffered messages were read. */
+  /**
+   * The heartbeat of each member that hasn't been heard from since the suspension, recorded after the buffered messages
+   * were read.
+   */
   readonly #heartbeatsAfterResume = new Map<Member, number>()
 
   constructor(config: GossipConfig, memberList: MemberList, requests: ExchangeRequests, now: number) {
@@ -41,7 +50,7 @@ export class ResumeDetector {
     return this.#nextRound
   }
 
-  /** Detects a sleep from the time since the previous call. Must be called before any input is handled. */
+  /** Detects a suspension from the time since the previous call. Must be called before any input is handled. */
   recordActivity(now: number): void {
     const from = this.#activeAt
     this.#activeAt = now
@@ -80,7 +89,10 @@ export class ResumeDetector {
     this.#nextRound = isOver ? Infinity : now + (this.#membersToQuery.length > 0 ? groupMs : roundMs)
   }
 
-  /** Even if this peer can't reach a member, an advancing heartbeat relayed by other peers shows that it is running. */
+  /**
+   * Marks a member as alive if its heartbeat has advanced since the last round. Other peers relay heartbeats, so this
+   * works even if this peer can't reach the member.
+   */
   #markAliveIfAdvanced(member: Member, now: number): void {
     const before = this.#heartbeatsAfterResume.get(member) ?? Infinity
     if (member.state === 'alive' && member.beat > before) this.#memberList.markAliveAt(member, now, now)

@@ -1,6 +1,9 @@
 import type { Member } from './member.js'
 
-/** A segment of a ring. `head` receives the message and relays it up to, but not including, the position `until`. */
+/**
+ * A segment of the ring that a broadcast must cover. `head` is the member that receives the message, and relays it to
+ * the members up to, but not including, the ring position `until`.
+ */
 export interface Arc {
   readonly head: Member
   readonly until: number
@@ -62,9 +65,9 @@ export class Ring {
   }
 
   /**
-   * Splits the members after `self` into at most `count` arcs, up to the position `until`. If that is the position of
-   * `self`, the arcs cover the whole ring. The head of an arc is its first reachable member, or its first member if
-   * none is reachable.
+   * Splits the members between `self` and the ring position `until` into at most `count` arcs (segments) of similar
+   * size. If `until` is the position of `self`, the arcs cover the whole ring. The head of an arc is its first
+   * reachable member, or its first member if none is reachable.
    */
   arcs(self: Member, until: number, count: number, reachable: (member: Member) => boolean): Arc[] {
     const members = this.#members
@@ -93,7 +96,9 @@ export class Ring {
     return arcs
   }
 
-  /** Removes members from an arc, so that no relay sends to them. Returns the smaller arcs that remain. */
+  /**
+   * Removes members from an arc (a ring segment), so that no relay sends to them. Returns the smaller arcs that remain.
+   */
   excludeFromArc(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
     const { head, until } = arc
     const distance = (position: number): number => (position - this.#positionOf(head)) >>> 0

@@ -7,18 +7,24 @@ import type { GapDetector, Repair } from './gap-detector.js'
 import type { Exchanges } from './exchanges.js'
 import type { ExchangeRequests } from './exchange-requests.js'
 
-/** Initial exchange interval, short because joining peers have the most to learn. Doubles up to `gossipIntervalMs`. */
+/**
+ * The initial interval between exchanges. It is short because a joining peer has the most to learn, and doubles up to
+ * `gossipIntervalMs`.
+ */
 const initialIntervalMs = 50
-/** Caps the interval while new peers are being discovered, unless it has already reached `gossipIntervalMs`. */
+/**
+ * The maximum interval between exchanges while new peers are being discovered. It doesn't apply once the interval has
+ * reached `gossipIntervalMs`.
+ */
 const maxDiscoveryIntervalMs = 200
 /**
- * Multiplies the interval in a quiet cluster, because heartbeats also compare summaries. This doesn't apply if
- * heartbeats are less frequent than exchanges.
+ * While nothing changes in the cluster, the interval between exchanges is multiplied by this factor, because heartbeats
+ * also reveal differences. This doesn't apply if heartbeats are less frequent than exchanges.
  */
 const quietIntervalFactor = 5
 /**
- * If a quiet interval passes without a mismatch or a loss, the next one is twice as long, up to this limit. Only
- * digests compare tables, so the limit lets peers converge within 15 s even if one digest has to be retried.
+ * If a whole backed-off interval passes without a mismatch or a loss, the next one is twice as long, up to this limit.
+ * Only digests compare tables, so the limit lets peers converge within 15 s even if one digest has to be retried.
  */
 const maxIdleIntervalMs = 10_000
 
@@ -34,9 +40,10 @@ interface Deps {
 }
 
 /**
- * Decides when to compare logs with a partner in order to recover lost entries.
+ * Decides when to compare logs with another peer in order to recover lost entries. Each comparison is called an
+ * exchange, and the other peer is the partner.
  *
- * Exchanges start periodically with a random partner, and on demand when a heartbeat has an unknown summary or a
+ * Exchanges start periodically with a random partner, and on demand when a heartbeat has an unknown summary hash or a
  * broadcast leaves a gap (see `gap-detector.ts`). `exchange-requests.ts` sends the digest that starts an exchange, and
  * `exchanges.ts` sends all other messages.
  */
@@ -46,9 +53,12 @@ export class AntiEntropy {
   #intervalMs = initialIntervalMs
   /** The number of known peers at the last periodic exchange. */
   #previousMemberCount = 0
-  /** Whether the next exchange is delayed because the cluster was quiet. If so, it shares a heartbeat's wake-up. */
+  /**
+   * Whether the next exchange is delayed because nothing has changed in the cluster. If so, it runs on a heartbeat's
+   * wake-up instead of its own.
+   */
   #isBackedOff = false
-  /** Whether the next exchange is delayed even longer, because the previous interval was also quiet. */
+  /** Whether the next exchange is delayed even longer, because nothing changed during the previous interval either. */
   #isFullyBackedOff = false
   /** The value of `#anomalyCount` at the last periodic exchange. */
   #previousAnomalyCount = 0
@@ -65,7 +75,7 @@ export class AntiEntropy {
     return this.#isBackedOff
   }
 
-  /** When the next periodic exchange is due, unless a heartbeat is lost. */
+  /** When the next periodic exchange is due. It can run earlier if a heartbeat is lost. */
   get nextExchange(): number {
     return this.#isFullyBackedOff && this.#anomalyCount !== this.#previousAnomalyCount ? -Infinity : this.#nextExchange
   }

@@ -4,12 +4,18 @@ import { Message } from '../wire/message.js'
 import type { Sections } from '../wire/sections.js'
 import type { Outbox } from './outbox.js'
 
-/** The size of the ring number and the end of the arc, which sit between the header and the sections. */
+/**
+ * The size of a broadcast's routing fields, which follow the message header: the ring number, and the ring position at
+ * which relaying stops.
+ */
 const arcHeaderBytes = 5
 /** Replaces the ring number if the receiver must not relay the message. */
 export const directMarker = 2
 
-/** Encodes broadcast messages, and addresses them to arcs. Finish and send each message before starting the next. */
+/**
+ * Encodes broadcast messages, and addresses them to arcs, the ring segments that their receivers relay them to. Finish
+ * and send each message before starting the next.
+ */
 export class ArcMessages {
   readonly #outbox: Outbox
   readonly #sections: Sections
@@ -21,7 +27,7 @@ export class ArcMessages {
     this.#sections = sections
   }
 
-  /** Writes the header, and reserves space for the arc. */
+  /** Starts a broadcast message: writes the header, and reserves space for the routing fields. */
   start(): Writer {
     const writer = this.#outbox.startMessage(Message.news, this.#writer)
     this.#headerBytes = writer.length
@@ -43,7 +49,9 @@ export class ArcMessages {
     new DataView(message.buffer, message.byteOffset).setUint32(this.#headerBytes + 1, until)
   }
 
-  /** Sends a message to the head of each arc. With `any`, the outbox chooses the route. */
+  /**
+   * Sends a message to the first member (head) of each arc. If `via` is `any`, the outbox chooses between UDP and TCP.
+   */
   send(message: Uint8Array, ring: 0 | 1, arcs: readonly Arc[], via: 'stream' | 'any'): void {
     const body = message.subarray(this.#headerBytes + arcHeaderBytes)
     for (const { head, until } of arcs) {

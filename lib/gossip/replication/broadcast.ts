@@ -18,9 +18,15 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 const congestionTimeoutMs = 100
 /** Peers that join within this period are announced in the same datagrams. */
 const joinerBatchMs = 20
-/** With up to this many live peers, a death is sent directly to each. A larger burst would stall the sender. */
+/**
+ * With up to this many live peers, a death report is sent directly to each of them. A larger burst would stall the
+ * sender.
+ */
 const maxDirectDeathReports = 2_000
-/** The delay before a direct broadcast is repeated on the second ring. */
+/**
+ * In a small cluster, a broadcast is sent directly to every peer. After this delay, a second copy is sent through
+ * relays.
+ */
 export const repeatAfterMs = 10
 
 interface Deps {
@@ -74,13 +80,22 @@ export class Broadcast {
   #pendingBytes = 0
   /** Nothing is sent before this time, because connections are congested. A drained connection resets it. */
   #blockedUntil = -Infinity
-  /** The congested arcs that are holding up the broadcast while other arcs could accept more. */
+  /**
+   * The ring segments whose congested connections are holding up the broadcast, although other connections could accept
+   * more, and when they started to do so.
+   */
   #blockingArcs: { readonly arcs: readonly Arc[]; readonly since: number } | undefined
-  /** The total time for which each peer has delayed the others since the local log was last fully sent. */
+  /**
+   * The total time for which each peer's congested connection has held up broadcasts, since the local log was last
+   * fully sent.
+   */
   readonly #delayMsByMember = new Map<Member, number>()
   /** When to send the next entries, or Infinity. */
   #dueAt = Infinity
-  /** When to repeat the latest direct broadcast (the entries after `#repeatFrom`), or Infinity if none is pending. */
+  /**
+   * When to send the second copy of the latest direct broadcast (the entries after `#repeatFromVersion`), or Infinity
+   * if none is pending.
+   */
   #repeatAt = Infinity
   #repeatFromVersion = 0
   /** The version of the latest local entry that declares a peer dead. */
@@ -98,7 +113,10 @@ export class Broadcast {
     this.#laggards = laggards
   }
 
-  /** Starts an incarnation with no pending bytes, because joining peers request the whole log. */
+  /**
+   * Resets the state for a new incarnation. The existing entries aren't added to the pending bytes, because joining
+   * peers request the whole log.
+   */
   start(): void {
     this.#sentVersion = this.#sentByDatagram.from = this.#sentByDatagram.to = 0
     this.#deathReportVersion = this.#lastVersionWithoutPeers = 0
@@ -115,7 +133,7 @@ export class Broadcast {
     return this.#sentVersion
   }
 
-  /** The latest run of local entries that were all sent by datagram: those after `from`, up to `to`. */
+  /** The latest range of local versions that were all sent by datagram: those after `from`, up to `to`. */
   get sentByDatagram(): { readonly from: number; readonly to: number } {
     return this.#sentByDatagram
   }
@@ -130,7 +148,7 @@ export class Broadcast {
     return this.#pendingBytes
   }
 
-  /** Whether all local entries have been sent, and `flush` has released every broadcast retained for rerouting. */
+  /** Whether all local entries have been sent, and no broadcast is still retained in case its relay fails. */
   get isIdle(): boolean {
     return this.#sentVersion === this.#memberList.self.maxVersion && this.#rebroadcastBuffer.isEmpty
   }
@@ -152,7 +170,10 @@ export class Broadcast {
     this.#joiners.add(member)
   }
 
-  /** Call after writing a dead message. It must not depend on relays, which may have died at the same time. */
+  /**
+   * Makes the next broadcast go directly to every peer. Call this after writing a death report, which must not depend
+   * on relays that may have died at the same time.
+   */
   avoidRelays(): void {
     this.#deathReportVersion = this.#memberList.self.maxVersion
   }
@@ -165,12 +186,15 @@ export class Broadcast {
     const to = this.#sections.write(writer, this.#memberList.self, from, this.#outbox.maxDatagramBytes, 'whatFits', now)
     if (to <= from) return
     const message = this.#messages.finish(writer)
-    // The arc ends at its own head, so the receiver doesn't relay the message.
+    // End the relay range at the receiver's own ring position, so that it doesn't relay the message.
     this.#messages.setArc(message, 0, identity.positions[0])
     this.#outbox.datagram('news', name, [message])
   }
 
-  /** When a relay dies or leaves, resends the broadcasts that it was recently given to the rest of its arc. */
+  /**
+   * Called when a relay dies or leaves. Resends its recent broadcasts to the members that it should have relayed them
+   * to.
+   */
   reroute(relay: Member): void {
     for (const { body, ring, until } of this.#rebroadcastBuffer.getSentVia(relay)) this.#relay(body, ring, relay, until)
   }
@@ -232,14 +256,14 @@ export class Broadcast {
     const message = this.#messages.finish(writer)
     const arcs = this.#splitIntoArcs(0, self.identity.positions[0])
     const heads = new Set(arcs.map(({ head }) => head))
-    // Each of these arcs ends at its own head, so the neighbor doesn't relay the message.
+    // End each relay range at the neighbor's own ring position, so that it doesn't relay the message.
     const others = [...neighbors].filter((head) => head.isLive && !heads.has(head))
     const toOthers = others.map((head) => ({ head, until: head.identity.positions[0] }))
     this.#messages.send(message, 0, [...arcs, ...toOthers], 'stream')
     this.#sendOnRing(message, 1)
   }
 
-  /** The arc heads whose connections have carried every batch that was broadcast after `version`. */
+  /** Returns the first-hop receivers of broadcasts whose connections have carried every batch after `version`. */
   getHeadsWithAllBatches(version: number): Member[] {
     if (this.#lastVersionWithoutPeers > version) return []
     const heads = this.#splitIntoArcs(0, this.#memberList.self.identity.positions[0]).map(({ head }) => head)
@@ -262,7 +286,7 @@ export class Broadcast {
     if (!isSmall) crossings.maxDirectPeers++
     if (isSmall && this.#memberList.allSupport('direct')) {
       if (this.#repeatAt === Infinity) this.#repeatAt = now + repeatAfterMs
-      // Only the latest datagram needs repeating, because it reveals the loss of any earlier one.
+      // Only the latest datagram needs a second copy, because receiving it reveals the loss of any earlier one.
       this.#repeatFromVersion = this.#sentVersion
       this.#sendDirectly(message, now)
     } else {
@@ -286,8 +310,8 @@ export class Broadcast {
   }
 
   /**
-   * Whether every member except the laggards is blocked (see `#isBlocked`). Small entries then wait too, which applies
-   * backpressure.
+   * Whether every member except the laggards can be reached only over a congested connection. In that case, even small
+   * broadcasts wait, which applies backpressure.
    */
   #areAllBlocked(now: number): boolean {
     const { rings, self } = this.#memberList
@@ -322,7 +346,10 @@ export class Broadcast {
     this.#outbox.datagrams('news', names, [message])
   }
 
-  /** Sends each live peer an arc that ends at that peer, which every release understands as "don't relay". */
+  /**
+   * Sends a message to every live peer. Each relay range ends at its receiver, which all releases understand as "don't
+   * relay".
+   */
   #sendToAllWithoutRelay(message: Uint8Array): void {
     const { rings, self } = this.#memberList
     const arcs = rings[0].following(self, Infinity).map((head) => ({ head, until: head.identity.positions[0] }))
@@ -333,7 +360,8 @@ export class Broadcast {
   #repeatOnSecondRing(now: number): void {
     if (this.#repeatAt === Infinity) return
     this.#repeatAt = Infinity
-    // Laggards indicate scarce bandwidth and a busy writer, whose next entries will reveal a loss anyway.
+    // Skip the second copy if there are laggards. They indicate scarce bandwidth and a busy writer, whose next entries
+    // will reveal a loss anyway.
     if (this.#laggards.current(now).size > 0) return
     const { self } = this.#memberList
     const writer = this.#messages.start()
@@ -345,7 +373,8 @@ export class Broadcast {
   #sendStream(now: number): void {
     const { self } = this.#memberList
     this.#accumulateDelays(now)
-    // Any burst briefly fills the connections, and switching routes would let later batches overtake earlier ones.
+    // Wait briefly for a congested relay before choosing another. Any burst fills the connections for a moment, and
+    // switching relays would let later batches overtake earlier ones.
     const isWorthWaitingFor = (member: Member): boolean => {
       const waitedMs = Math.max(now - member.connection.blockingSince, this.#delayMsByMember.get(member) ?? 0)
       return waitedMs < congestionTimeoutMs ? member.state === 'alive' : isReachable(member)
@@ -410,7 +439,7 @@ export class Broadcast {
     return this.#memberList.rings[ring].arcs(this.#memberList.self, until, this.#config.arcs, canRelay)
   }
 
-  /** The arcs for broadcasting new local entries, which exclude laggards. */
+  /** Splits the ring into arcs for broadcasting new local entries. The arcs exclude laggards. */
   #getOriginArcs(ring: 0 | 1, now: number, canRelay = isReachable): Arc[] {
     const { self, rings } = this.#memberList
     const lagging = this.#laggards.skip(now)
@@ -426,7 +455,8 @@ export class Broadcast {
   }
 
   /**
-   * Reads a broadcast with `readBody`, then relays it along the arc that it specifies. Stale messages aren't relayed.
+   * Reads a broadcast with `readBody`, and then relays it to the ring segment that the message specifies. Stale
+   * messages aren't relayed.
    */
   receive(reader: Reader, isFresh: boolean, readBody: () => void): void {
     const ring = reader.u8()
@@ -439,7 +469,8 @@ export class Broadcast {
 
   /** Sends a broadcast to the members after `first`, up to the position `until`. */
   #relay(body: Uint8Array, ring: 0 | 1, first: Member, until: number): void {
-    // The arc ends at `first`, so nobody is left. An equal start and end would be treated as the whole ring.
+    // The relay range ends at `first`, so there is nobody to send to. `Ring.arcs` would treat an equal start and end as
+    // the whole ring.
     if (until === first.identity.positions[ring]) return
     const isBatch = body.length > this.#outbox.maxDatagramBytes
     const arcs = this.#memberList.rings[ring].arcs(

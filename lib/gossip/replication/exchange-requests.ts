@@ -13,16 +13,22 @@ import { Message, noBeat } from '../wire/message.js'
 import type { FlowControl } from './flow.js'
 import type { Outbox } from './outbox.js'
 
-/** The response timeout for an exchange. When it expires, the partner is temporarily added to the watchlist. */
+/**
+ * The response timeout for an exchange. When it expires, this peer temporarily watches the unresponsive peer for
+ * failure.
+ */
 const responseTimeoutMs = 1_000
 /** A full digest is sent after this many exchanges have found a mismatch but failed to repair it. */
 const maxFailedRepairs = 3
-/** A full digest is sent after this many members have returned, as their logs would compete for one datagram. */
+/**
+ * A full digest is sent after this many dead or forgotten members have come back, because their logs wouldn't all fit
+ * in one datagram.
+ */
 const maxReturnedMembers = 16
 
 /**
- * Why an exchange was started: `repair` resolves a mismatch, `join` requests the log list, and `probe` tests whether
- * datagrams reach a peer that connections can't.
+ * Why an exchange was started: `regular` is periodic, `repair` resolves a mismatch, `join` requests the list of the
+ * other peer's logs, and `probe` tests whether datagrams reach a peer that connections can't.
  */
 export type ExchangePurpose = 'regular' | 'repair' | 'join' | 'probe'
 
@@ -55,9 +61,15 @@ export class ExchangeRequests {
   readonly #openRequests = new Map<number, OpenRequest>()
   #nextToken = 1
   #failedRepairs = 0
-  /** Counts returning members. A full digest only halves the count, as the partner may be missing the same logs. */
+  /**
+   * Counts the dead or forgotten members that have come back. Sending a full digest only halves the count, because its
+   * receiver may be missing the same logs.
+   */
   #returnedMemberCount = 0
-  /** The ring position where the last digest's range ended. */
+  /**
+   * A digest that can't list all logs covers a range of the ring. This is the position at which the last such range
+   * ended.
+   */
   #nextRingPosition: number
 
   constructor(deps: Deps) {
@@ -89,7 +101,7 @@ export class ExchangeRequests {
     this.#openRequests.delete(token)
   }
 
-  /** Drops the requests that have timed out, and temporarily adds their partners to the watchlist. */
+  /** Drops the requests that have timed out, and temporarily watches the unresponsive peers for failure. */
   expire(now: number): void {
     for (const [token, { partner, at }] of this.#openRequests) {
       if (at > now - responseTimeoutMs) break
@@ -112,7 +124,10 @@ export class ExchangeRequests {
     outbox.send('repair', partner, [bytes])
   }
 
-  /** Sends a full digest to any address over a connection. If this peer is joining, it also requests the log list. */
+  /**
+   * Sends a full digest to any address over a connection. If this peer is joining, it also requests the list of the
+   * other peer's logs.
+   */
   dial(address: string, now: number): void {
     const joins = this.#deps.memberList.isJoining
     const token = this.open(address, joins ? 'join' : 'regular', now)
@@ -137,7 +152,10 @@ export class ExchangeRequests {
     outbox.datagram('repair', address, [fits ? full : this.#writeDigest(token, 0, 'recent', now, noBeat)])
   }
 
-  /** Requests the log list, or only the join state if sent by datagram. Early releases also send their logs. */
+  /**
+   * Requests the list of a peer's logs, or only its join state if `via` is `datagram`. A peer on a release without
+   * receipts responds with the logs themselves too.
+   */
   requestLogList(address: string, via: Send['via'], now: number): void {
     const { memberList, outbox } = this.#deps
     const understands = memberList.getByName(address)?.capabilities?.additions.has('receipts') === true
@@ -146,14 +164,17 @@ export class ExchangeRequests {
     outbox[via]('repair', address, [query])
   }
 
-  /** Sends a beacon, a datagram query with token 0, to an address where a peer may have restarted. */
+  /**
+   * Sends a beacon to an address where a peer may have restarted, so that the peer finds this cluster. A beacon is a
+   * datagram query with token 0.
+   */
   sendBeacon(address: string, now: number): void {
     this.#deps.outbox.datagram('repair', address, [
       this.#writeQuery(0, digestFlags.joins | digestFlags.tables, now, noBeat),
     ])
   }
 
-  /** Asks a partner how much of the local log it has. Its response also requests the rest. */
+  /** Asks a peer how much of the local log it has. Its response also requests any entries that it is missing. */
   requestReceipt(partner: Member, via: Send['via'], now: number): void {
     const { outbox } = this.#deps
     const chunks = [this.#writeQuery(this.open(partner.name, 'regular', now), 0, now)]
@@ -163,7 +184,10 @@ export class ExchangeRequests {
 
   // ---- digests
 
-  /** Encodes the response to a digest whose list didn't explain a mismatch, in case this peer's list does. */
+  /**
+   * Encodes this peer's digest as the response to another digest. This is used when the summary hashes differ but the
+   * logs in the other digest all match, in case the logs in this one reveal the difference.
+   */
   writeResponseDigest(token: number, now: number): Uint8Array {
     this.#failedRepairs++
     return this.#writeDigest(token, digestFlags.response, this.#chooseScope('datagram'), now)
@@ -179,7 +203,10 @@ export class ExchangeRequests {
     this.#returnedMemberCount++
   }
 
-  /** Widens the scope to all logs if a mismatch persists or a partition has healed. */
+  /**
+   * Returns which logs the next digest should list: `usual`, or all of them if a mismatch persists or a partition has
+   * healed.
+   */
   #chooseScope(usual: DigestScope): DigestScope {
     if (this.#failedRepairs < maxFailedRepairs && this.#returnedMemberCount < maxReturnedMembers) return usual
     this.#returnedMemberCount >>= 1
@@ -188,8 +215,9 @@ export class ExchangeRequests {
   }
 
   /**
-   * Encodes a query: a digest that lists only the local log and asks for a receipt. Its summary never matches, so an
-   * older release that ignores the flag either requests that log or lists the versions it has.
+   * Encodes a query: a digest that lists only the local log and asks for a receipt. Its summary hash never matches, so
+   * even an older release that ignores the receipt flag responds, by requesting the log or by listing the versions it
+   * has.
    */
   #writeQuery(token: number, flags: number, now: number, beat?: number): Uint8Array {
     const { memberList, outbox, flow } = this.#deps

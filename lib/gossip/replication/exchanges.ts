@@ -39,33 +39,39 @@ import type { Laggards } from './laggards.js'
 import type { Outbox } from './outbox.js'
 import type { ExchangePurpose, ExchangeRequests } from './exchange-requests.js'
 
-/** The receiver of a message, and the route that it prefers. */
+/** The other peer in an exchange, and whether to respond to it by datagram or over the connection. */
 interface ExchangePartner {
   readonly name: string
   readonly incarnation: number
-  /** Undefined if this incarnation is not known yet. */
+  /** The peer's entry in the member list, or undefined if this incarnation isn't known yet. */
   readonly member: Member | undefined
   readonly via: Send['via']
-  /** Whether its digest advertises the `pulls` extension. */
+  /** Whether the peer's digest says that it supports pulls. */
   readonly pulls?: boolean
 }
 
 interface Delta {
   /** The exchange's token, or 0 if the receiver has no open request for this delta. */
   readonly token: number
-  /** `request` requires a response. `list` appends the log list and the join state, and `state` only the latter. */
+  /**
+   * A `request` delta requires a response, and an `answer` delta doesn't. For a joining peer, `list` appends the list
+   * of logs and the join state, and `state` appends only the join state.
+   */
   readonly kind: 'request' | 'answer' | 'list' | 'state'
-  /** The logs to send, and the IDs of those to request. */
+  /** `needs` are the ranges of entries to send, and `wants` the IDs of the logs to request. */
   readonly needs: readonly MissingRange[]
   readonly wants: readonly number[]
 }
 
 /** How a digest differs from what this peer knows. */
 interface DigestComparison {
-  /** The logs in which the partner is behind, and the IDs of those in which this peer is behind. */
+  /**
+   * `needs` are the ranges that the other peer is missing. `wants` are the IDs of the logs in which this peer is
+   * behind.
+   */
   readonly needs: MissingRange[]
   readonly wants: number[]
-  /** Whether the summaries differ. */
+  /** Whether the two peers' summary hashes differ. */
   readonly differs: boolean
 }
 
@@ -107,7 +113,10 @@ interface Deps {
  */
 export class Exchanges {
   readonly #deps: Deps
-  /** The incarnations of unknown peers that made contact, and that this peer must announce. At most `maxExchanges`. */
+  /**
+   * Peers that made contact but aren't members yet, and that this peer must announce to the cluster. Maps each name to
+   * its incarnation. Limited to `maxExchanges`.
+   */
   readonly #unknownPeers = new Map<string, number>()
 
   constructor(deps: Deps) {
@@ -121,7 +130,7 @@ export class Exchanges {
     return [...this.#unknownPeers].some(([name, incarnation]) => !this.#isKnown(name, incarnation))
   }
 
-  /** Stops tracking the unknown peers that another peer has since introduced. */
+  /** Stops tracking the unknown peers that have since become members through another peer. */
   pruneUnknownPeers(): void {
     for (const [name, incarnation] of this.#unknownPeers)
       if (this.#isKnown(name, incarnation)) this.#unknownPeers.delete(name)
@@ -147,7 +156,10 @@ export class Exchanges {
     this.#respondToDigest(digest, comparison, { ...partner, pulls: digest.head.pulls }, now)
   }
 
-  /** Reads a digest and closes any request it responds to. Returns undefined for the response to a seed probe. */
+  /**
+   * Reads a digest and, if it is a response, closes the matching request. Returns undefined if it responds to a UDP
+   * probe of a seed.
+   */
   #readDigest(reader: Reader, { member, via }: ExchangePartner, now: number): Digest | undefined {
     const { flow, seeds } = this.#deps
     const head = readDigestHead(reader)
@@ -158,7 +170,9 @@ export class Exchanges {
     return digest
   }
 
-  /** Handles a joining peer's special cases before the comparison. Returns true if the digest is fully handled. */
+  /**
+   * Handles the special cases for a digest from a joining peer. Returns true if no comparison of the logs is needed.
+   */
   #handleJoiningPeer({ head }: Digest, partner: ExchangePartner, now: number): boolean {
     const { memberList, tables, requests, joining } = this.#deps
     const { token, joins, isResponse } = head
@@ -168,7 +182,8 @@ export class Exchanges {
       else this.#sendDelta({ ...partner, member: undefined }, { token, kind: 'state', needs: [], wants: [] }, now)
       return true
     }
-    // A joining peer sends a datagram if its dial is refused. With the local port closed, it can only join if dialed.
+    // A joining peer sends a datagram if its dial is refused. If this peer has closed its TCP port, the joining peer
+    // can only join if this peer dials it.
     const isProbe = member === undefined && via === 'datagram' && !isResponse
     if (isProbe && memberList.self.log?.get(portClosedKey, now) !== undefined) {
       requests.dial(name, now)
@@ -179,7 +194,7 @@ export class Exchanges {
     return false
   }
 
-  /** Compares the logs, the summaries and the table checksums. */
+  /** Compares a digest's log versions, summary hash and table checksum with the local ones. */
   #compareDigest(digest: Digest, header: Header, sender: Member | undefined, now: number): DigestComparison {
     const { memberList, tables } = this.#deps
     const { needs, wants } = this.#compareLogs(digest, header, sender, now)
@@ -191,7 +206,10 @@ export class Exchanges {
     return { needs, wants, differs }
   }
 
-  /** Responds with a delta, or with this peer's digest if the partner's list doesn't explain a mismatch. */
+  /**
+   * Responds to a digest with a delta. If the summary hashes differ but the logs in the digest all match, responds with
+   * this peer's own digest instead.
+   */
   #respondToDigest(
     { head, range }: Digest,
     { needs, wants, differs }: DigestComparison,
@@ -203,7 +221,8 @@ export class Exchanges {
     const { name, incarnation, member, via } = requester
     const isWhole = range !== undefined && range.from === range.until
     if (wantsReceipt && wants.length === 0) wants.push(getIdentity(name, incarnation).id)
-    // Use the connection, so that the receipt can't overtake the report of omitted entries.
+    // If this peer has reported that it didn't store some of the requester's entries, send the receipt over the
+    // connection, so that it can't overtake that report.
     const partner: ExchangePartner =
       wantsReceipt && member?.replication.omissionReportedAt !== undefined ? { ...requester, via: 'stream' } : requester
     if (needs.length === 0 && wants.length === 0) {
@@ -215,7 +234,10 @@ export class Exchanges {
       joining.onUnknownPeer(name, via, now)
   }
 
-  /** Finds the logs to send and to request. Logs new to the partner go first, then those it's furthest behind in. */
+  /**
+   * Finds the logs to send and the logs to request. Logs that are new to the other peer are sent first, followed by
+   * those in which it is furthest behind.
+   */
   #compareLogs(
     { entries, range }: Digest,
     header: Header,
@@ -273,7 +295,7 @@ export class Exchanges {
     this.#sendDelta({ name, incarnation, member, via: 'datagram' }, { token, kind: 'request', needs: [], wants }, now)
   }
 
-  /** Sends the entries that the partner is missing, and requests those that this peer is missing. */
+  /** Sends the entries that the other peer is missing, and requests those that this peer is missing. */
   #sendDelta(partner: ExchangePartner, delta: Delta, now: number): void {
     const { config, memberList, outbox, flow, sections, joining, transfers } = this.#deps
     const needs = delta.needs.filter(({ member }) => !memberList.isLogWithheld(member, now))
@@ -317,11 +339,12 @@ export class Exchanges {
     }
   }
 
-  /** Appends what a joining partner has asked for, if anything. */
+  /** Appends this peer's join state, and the list of its logs, if a joining peer has asked for them. */
   #writeJoinState(writer: Writer, kind: Delta['kind'], partner: ExchangePartner, now: number): void {
     const { memberList, joining, tables } = this.#deps
     if (kind === 'list') {
-      // The partner isn't sent the logs of its earlier incarnations, so listing them would leave it waiting.
+      // Leave out the logs of the joining peer's earlier incarnations. They are never sent to it, so it would keep
+      // waiting for them.
       const listed = memberList.advertisedMembers(now).filter(({ name }) => name !== partner.name)
       writeLogList(writer, listed, joining.progress(now), tables.deepChecksum, now)
     } else if (kind === 'state') {
@@ -347,7 +370,10 @@ export class Exchanges {
     return true
   }
 
-  /** Moves small updates to known logs from the end of `needs` into the delta, so they don't wait behind large ones. */
+  /**
+   * Writes the small ranges at the end of `needs` into the delta and removes them from `needs`, so that they don't wait
+   * behind large ones. Skips logs that are new to the other peer.
+   */
   #inlineSmallUpdates(writer: Writer, needs: MissingRange[], end: number, partner: ExchangePartner, now: number): void {
     for (let need = needs.at(-1); need !== undefined && need.from > 0; need = needs.at(-1)) {
       if (!this.#writeIfAllFit(writer, [need], end, partner, now)) return
@@ -379,7 +405,7 @@ export class Exchanges {
     const hasEntries = this.#readSections(reader, name, via, now)
     const wanted = readEntries(reader)
     if (memberList.isJoining && !isRequest) this.#handleLogList(reader, token, header, via, now)
-    // An unknown sender may have introduced itself in this delta.
+    // If the sender was unknown, this delta may just have added it to the member list.
     const from = sender ?? memberList.getByName(name)
     const member = from?.identity.incarnation === incarnation ? from : undefined
     const purpose = isRequest || from === undefined ? undefined : this.#closeRequest(token, from, via, now)
@@ -392,7 +418,7 @@ export class Exchanges {
       if (owner === undefined || owner === from || requested.has(owner)) continue
       if (owner === memberList.self) {
         if (member !== undefined) ReplicationState.ack(member, entry.max)
-        // This is only a receipt, because the remaining entries are already in flight.
+        // Treat this as a receipt rather than a request, because the remaining entries are already in flight.
         if (entry.incoming && !isRequest) continue
       }
       if (!canAdvance(owner, entry)) continue
@@ -409,7 +435,10 @@ export class Exchanges {
     this.#deps.requests.onRepaired()
   }
 
-  /** An offer of the local log acts as a receipt; see `lag-reports.ts`. */
+  /**
+   * Handles an offer of logs to pull. If it includes this peer's own log, it also acts as a receipt; see
+   * `lag-reports.ts`.
+   */
   onOffer(reader: Reader, sender: Member, now: number): void {
     const { gapDetector, pulls } = this.#deps
     const offer = readOffer(reader)
@@ -422,7 +451,7 @@ export class Exchanges {
     const { gapDetector, transfers, broadcast, memberList } = this.#deps
     const pull = readPull(reader)
     if (sender !== undefined) for (const entry of pull.logs) gapDetector.recordReceipt(sender, entry, now)
-    // A leaving peer sends its log in the largest window, because it has no time for many round trips.
+    // A leaving peer sends its log with the maximum response size, because it has no time for many round trips.
     const isWhole = broadcast.hasSentLeave && pull.logs.some(({ id }) => id === memberList.self.identity.id)
     transfers.serve(header, isWhole ? { ...pull, bytes: Infinity } : pull, now)
   }
@@ -451,7 +480,7 @@ export class Exchanges {
     return hasNew || hasDuplicates
   }
 
-  /** Reads the log list at the end of a response to a joining peer. Older releases may not send one. */
+  /** Reads the list of logs that follows a delta sent to a joining peer. Older releases may not send one. */
   #handleLogList(reader: Reader, token: number, sender: Header, via: Send['via'], now: number): void {
     const { requests, joining } = this.#deps
     const request = requests.get(token)

@@ -17,7 +17,7 @@ const maxReliableDatagramBytes = 8 << 10
 export type ExitPlan =
   /** The writes have been acknowledged, or were sent in a few datagrams that are assumed to arrive. */
   | { readonly kind: 'covered' }
-  /** One of `readers` must read its connection to the end. */
+  /** The writes survive if one of `readers` reads all the data on its connection. */
   | { readonly kind: 'awaited'; readonly readers: readonly string[] }
   /** No connection has carried all of the writes. */
   | { readonly kind: 'incomplete' }
@@ -34,8 +34,9 @@ interface Deps {
 }
 
 /**
- * Sends the rest of the local log when the process exits, at which point it can neither dial nor repair a loss. The
- * entries go to connected members immediately, regardless of flow control, and each relays them up to the next one.
+ * Sends the undelivered part of the local log when the process exits, at which point it can neither dial nor repair a
+ * loss. The entries go to connected members immediately, regardless of flow control. Each of those relays them along
+ * the ring as far as the next one.
  */
 export class ExitFlush {
   readonly #deps: Deps
@@ -44,7 +45,7 @@ export class ExitFlush {
     this.#deps = deps
   }
 
-  /** Sends the rest of the log. `writeVersion` is the version of the last write that must survive. */
+  /** Sends the undelivered part of the local log. `writeVersion` is the version of the last write that must survive. */
   run(isConnected: (name: string) => boolean, writeVersion: number, now: number): ExitPlan {
     const { config, memberList, outbox, broadcast } = this.#deps
     const { self, rings } = memberList
@@ -68,7 +69,8 @@ export class ExitFlush {
     if (connected.some(({ replication }) => replication.ackedVersion >= writeVersion)) return { kind: 'covered' }
 
     let readers = heads
-    // A slow receiver drops datagrams, so only connections can be trusted with the skipped entries.
+    // Some unacknowledged entries weren't resent. Rely on their earlier broadcast only if it went over a connection,
+    // because a slow receiver drops datagrams.
     if (hasSkipped)
       readers =
         lastDatagramVersion > acked
@@ -81,8 +83,8 @@ export class ExitFlush {
   }
 
   /**
-   * Sends the unsent entries over connections. Entries after a gap are useless, so the ones that were sent but not
-   * acknowledged are included if they fit in one batch. Otherwise, they are skipped.
+   * Sends the unsent entries over connections. A receiver can't apply entries after a gap, so earlier entries that were
+   * sent but not acknowledged are resent too, if they fit in one batch. Otherwise, they are skipped.
    */
   #sendPending(
     ackedVersion: number,

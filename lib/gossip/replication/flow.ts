@@ -7,35 +7,39 @@ import type { Reader, Writer } from '../wire/bytes.js'
  * control for anti-entropy protocols" (LADIS 2008). All rates are in bytes of local updates per second.
  *
  * Each peer has a rate limit, `tau`. As in TCP, it increases in steps while other peers keep up, and decreases by a
- * factor when they fall behind. In every exchange, the partners redistribute their limits according to demand, so a
- * busy peer can use the capacity that idle peers don't need while the total stays the same.
+ * factor when they fall behind. In every exchange, the two peers redistribute their limits according to their demand
+ * (their recent write rates), so a busy peer can use the capacity that idle peers don't need while the total stays the
+ * same.
  *
  * The paper detects overload from full messages. Messages have no such size limit here, so overload is detected from
- * the age of the oldest update that a partner is missing.
+ * the age of the oldest update that a reader is missing.
  */
 const minRate = 4 << 10
 const maxRate = 512 << 20
 const initialRate = 128 << 20
-/** A partner is behind if it is missing an update that was sent more than this long ago. */
+/** A reader is behind if it is missing an update that was sent more than this long ago. */
 export const lagThresholdMs = 1_000
-/** A partner's report is used for `reportTtlMs`, and only the latest `maxReports` are kept. */
+/**
+ * The lag that a reader's receipt shows is used for `reportTtlMs`, and only the latest `maxReports` readers are
+ * tracked.
+ */
 const reportTtlMs = 3_000
 const maxReports = 8
 /**
- * The rate is adjusted at most every `adjustIntervalMs`. It is multiplied by `decreaseFactor` once a majority of
- * partners have been behind `overloadsToSlowDown` times in a row.
+ * The rate limit is adjusted at most every `adjustIntervalMs`. It is multiplied by `decreaseFactor` once a majority of
+ * readers have been behind `overloadsToSlowDown` times in a row.
  */
 const adjustIntervalMs = 500
 const overloadsToSlowDown = 2
 const decreaseFactor = 0.75
 /** The first rate increase. Each later increase is twice as large, until the rate has to be lowered. */
 const initialIncrease = 8 << 10
-/** After a decrease, the rate limit isn't redistributed with partners for this long. */
+/** After a decrease, the rate limit isn't redistributed with other peers for this long. */
 const sharingCooldownMs = 5_000
 /** A burst is limited to this much time at the current rate, or to `minBurstBytes` if that is larger. */
 const burstMs = 100
 const minBurstBytes = 16 << 10
-/** Each partner keeps at least 1 / `minShareDivisor` of the combined rate limit. */
+/** When two peers redistribute their rate limits, each keeps at least 1 / `minShareDivisor` of the total. */
 const minShareDivisor = 16
 /** Time constant of the moving averages. */
 const averagingPeriodMs = 2_000
@@ -55,7 +59,7 @@ export class FlowControl {
   #nextAdjustAt = -Infinity
   #overloadCount = 0
   #rateIncrease = initialIncrease
-  /** How far behind each recent partner was. Limited to `maxReports` entries. */
+  /** How far behind each reader was at its latest receipt, by peer name. Limited to `maxReports` entries. */
   readonly #lagReports = new Map<string, { readonly reportedLagMs: number; readonly at: number }>()
   /** Records when versions of the local log were sent, oldest first. Limited to `maxUpdateMarks` entries. */
   readonly #sendCheckpoints: { readonly version: number; readonly at: number }[] = []
@@ -76,8 +80,9 @@ export class FlowControl {
   }
 
   /**
-   * Records that the updates up to this version are being sent now. Their age is measured from this point, because if
-   * it included the wait for the rate limit, a low rate would keep lowering itself.
+   * Records that the updates up to this version are being sent now. Their age is measured from when they are sent
+   * rather than written. Otherwise, waiting for the rate limit would look like reader lag, and a low limit would keep
+   * lowering itself.
    */
   recordSentVersion(version: number, now: number): void {
     const last = this.#sendCheckpoints[this.#sendCheckpoints.length - 1]
@@ -94,7 +99,7 @@ export class FlowControl {
     this.#lagReports.clear()
   }
 
-  /** Whether nothing has been sent recently, in which case partners' reports say nothing about the rate. */
+  /** Whether nothing has been sent recently, in which case receipts say nothing about whether the rate is too high. */
   isIdle(now: number): boolean {
     return now > this.#idleFrom
   }
@@ -107,8 +112,8 @@ export class FlowControl {
   }
 
   /**
-   * Records sent bytes. A message can overdraw the allowance, but by no more than one burst, so that the following wait
-   * stays short.
+   * Takes sent bytes from the token bucket. A message can overdraw the bucket, but by no more than one burst, so that
+   * the wait for it to refill stays short.
    */
   spend(bytes: number, now: number): void {
     this.#sendRateAverage.add(bytes, now)
@@ -133,15 +138,15 @@ export class FlowControl {
     return Math.min(max, Math.max(minBurstBytes, this.#rate))
   }
 
-  /** When the allowance becomes positive again. */
+  /** Returns when the token bucket will allow sending again. */
   readyAt(now: number): number {
     if (this.#tokens > 0) return now
     return this.#tokensRefilledAt + Math.max(1, Math.ceil((-this.#tokens * 1_000) / this.#rate))
   }
 
   /**
-   * Records that a partner has the local log up to `version`, and adjusts the rate. If a majority of partners stay
-   * behind, the limit drops below the recent send rate. A single slow partner among several has no effect.
+   * Records that a reader has the local log up to `version`, and adjusts the rate limit. If a majority of readers stay
+   * behind, the limit drops below the recent send rate. A single slow reader among several has no effect.
    */
   recordReceipt(partner: string, version: number, now: number): void {
     if (this.isIdle(now)) return
@@ -164,7 +169,7 @@ export class FlowControl {
   }
 
   /**
-   * Whether a partner at `version` lags by more than `lagThresholdMs + graceMs`, and this peer writes enough to be the
+   * Whether a reader at `version` lags by more than `lagThresholdMs + graceMs`, and this peer writes enough to be the
    * cause.
    */
   isOverrun(version: number, graceMs: number, now: number): boolean {
@@ -182,7 +187,7 @@ export class FlowControl {
     return 0
   }
 
-  /** Returns the age of the oldest update that any partner was recently missing, in milliseconds. */
+  /** Returns the age of the oldest update that any reader was recently missing, in milliseconds. */
   lagMs(now: number): number {
     let lagMs = 0
     for (const report of this.#lagReports.values()) {
@@ -203,15 +208,15 @@ export class FlowControl {
   }
 
   /**
-   * Writes the demand and the rate limit, which every digest and delta carries. A limit of 0 means that it isn't up for
-   * redistribution.
+   * Encodes this peer's recent write rate and its rate limit, which every digest and delta carries. The limit is sent
+   * as 0 if it isn't available for redistribution.
    */
   writeRates(writer: Writer, now: number): void {
     writer.varint(Math.round(this.demand(now)))
     writer.varint(this.#rate < initialRate ? Math.round(this.#rate) : 0)
   }
 
-  /** Reads a partner's demand and rate limit, and redistributes the two limits. */
+  /** Reads another peer's recent write rate and rate limit, and redistributes the two peers' limits. */
   readRates(reader: Reader, now: number): void {
     const demand = reader.varint()
     const rate = reader.varint()
@@ -219,12 +224,12 @@ export class FlowControl {
   }
 
   /**
-   * Redistributes this peer's and a partner's rate limits according to demand. Both sides compute the same split from
-   * the same four numbers. This happens only if overload has lowered both limits, because the partner's limit may be
-   * caused by its own slow link.
+   * Redistributes the rate limits of this peer and another peer according to their recent write rates. Both sides
+   * compute the same split from the same four numbers. This happens only if overload has lowered both limits, because
+   * the other peer's limit may be caused by its own slow link.
    */
   share(partnerDemand: number, partnerRate: number, now: number): void {
-    // A partner that has not noticed the overload yet must not restore the rate.
+    // Skip this shortly after a decrease, or a peer that hasn't noticed the overload yet would raise the limit again.
     if (now - this.#lastDecreaseAt < sharingCooldownMs || Math.max(this.#rate, partnerRate) >= initialRate) return
     const localDemand = this.demand(now)
     const total = this.#rate + partnerRate
@@ -234,7 +239,7 @@ export class FlowControl {
     else if (localDemand <= total / 2) share = localDemand
     else if (partnerDemand <= total / 2) share = total - partnerDemand
     else share = total / 2
-    // Keep a minimum to grow from, regardless of the partner's demand.
+    // Keep a minimum rate to grow from, however much the other peer writes.
     this.#rate = Math.min(maxRate, Math.max(minRate, total / minShareDivisor, share))
   }
 }

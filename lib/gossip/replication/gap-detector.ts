@@ -35,12 +35,15 @@ const nextBatchTimeoutMs = 1_000
 /** After a broadcast over a connection, more of the same log is expected for this long. */
 const nextBroadcastTimeoutMs = 100
 
-/** A reason to start an exchange. It is rechecked at `due`, because the missing entries may have arrived by then. */
+/**
+ * A sign that another peer has entries that this peer is missing. It is rechecked at `due`, because they may have
+ * arrived by then.
+ */
 interface Mismatch {
   readonly due: number
-  /** The partner's summary, which this peer has never had. */
+  /** The other peer's summary hash, which doesn't match any recent local one. */
   readonly summary?: number
-  /** The logs in which the partner may be ahead. */
+  /** The logs in which the other peer may be ahead. */
   readonly recent?: readonly DigestEntry[]
   /** How many times these logs have been requested without a response. */
   readonly attempts?: number
@@ -66,7 +69,10 @@ interface Deps {
   readonly tables: TableReplication
 }
 
-/** Detects that a partner is ahead of this peer, and decides when to treat that as a loss and repair it. */
+/**
+ * Detects that another peer has entries that this peer is missing, and decides when to treat them as lost and request a
+ * repair.
+ */
 export class GapDetector {
   readonly partnerProgress: PartnerProgress
   readonly #config: GossipConfig
@@ -78,7 +84,7 @@ export class GapDetector {
   readonly #laggards: Laggards
   readonly #lagReports: LagReports
   readonly #tables: TableReplication
-  /** The pending mismatches by partner name. Limited to `maxExchanges` entries. */
+  /** The pending mismatches, by the name of the peer that is ahead. Limited to `maxExchanges` entries. */
   readonly #mismatches = new Map<string, Mismatch>()
   /**
    * Counts mismatches with unknown peers since the last periodic exchange. Those beyond `maxUnknownPeers` are ignored.
@@ -109,10 +115,10 @@ export class GapDetector {
   // ---- detecting mismatches
 
   /**
-   * Compares the summary in a partner's heartbeat with the local one, and schedules a repair if this peer is missing
+   * Compares the summary hash in a peer's heartbeat with the local one, and schedules a repair if this peer is missing
    * entries.
    *
-   * @returns false if the summaries match and nothing has changed recently
+   * @returns false if the hashes match and nothing has changed recently
    */
   compareSummary(partner: Member, { summary, recent }: HeartbeatSummary, now: number): boolean {
     const { name } = partner
@@ -132,14 +138,14 @@ export class GapDetector {
     return true
   }
 
-  /** Records a partner's version of a log, which may be ahead of the local replica. */
+  /** Records the version of a log that another peer has, which may be ahead of the local replica. */
   recordPartnerVersion(partner: Member, entry: DigestEntry, now: number): void {
     this.partnerProgress.record(partner, entry)
     this.#pulls.recordPartnerVersion(partner, entry)
     this.#lagReports.recordPartnerVersion(entry, now)
   }
 
-  /** Schedules a repair with a partner that is ahead of this peer. */
+  /** Schedules a repair with a peer that is ahead of this peer. */
   scheduleRepair(name: string, now: number): void {
     this.#scheduleMismatch(name, { due: now + this.#graceMs(now) })
   }
@@ -165,7 +171,7 @@ export class GapDetector {
   }
 
   /**
-   * Tells flow control how much of the local log a partner has. A partner that has none of it yet is ignored, because
+   * Tells flow control how much of the local log another peer has. A peer that has none of it yet is ignored, because
    * that says nothing about the send rate.
    */
   reportLag(partner: Member, entry: DigestEntry, now: number): void {
@@ -174,27 +180,28 @@ export class GapDetector {
   }
 
   /**
-   * Records a digest entry as a receipt if it refers to the local log, and returns whether it was recorded. Pulls and
-   * offers bypass `reportLag`, because they come from slow readers, which flow control would mistake for the majority.
+   * Records a digest entry as a receipt if it refers to the local log, and returns whether it was recorded. Unlike
+   * `reportLag`, this doesn't affect flow control. Pulls and offers use it because they come from slow readers, which
+   * flow control would mistake for the majority.
    */
   recordReceipt(partner: Member, entry: DigestEntry, now: number): boolean {
     if (entry.id !== this.#memberList.self.identity.id || entry.max === 0) return false
     ReplicationState.ack(partner, entry.max)
     this.#laggards.recordReceipt(partner, now)
-    // The partner may be far away rather than slow, so schedule an exchange to measure its round-trip time.
+    // The reader may be far away rather than slow, so schedule an exchange to measure its round-trip time.
     if (partner.connection.roundTripMs === undefined && this.#laggards.wasBehind(partner))
       this.scheduleRepair(partner.name, now)
     return true
   }
 
-  /** Checks on a member if this peer and the partner disagree about whether it is alive. */
+  /** Checks directly whether a member is alive, if another peer's digest entry disagrees with the local view. */
   compareLiveness(entry: DigestEntry, now: number): void {
     const member = this.#memberList.getById(entry.id)
     if (member === undefined || !member.introduced || member === this.#memberList.self) return
     if (entry.alive !== member.isLive) this.#watchlist.verifyLiveness(member, now)
   }
 
-  /** Whether a partner has more of a log than this peer, and no transfer of it is in progress. */
+  /** Whether another peer has more of a log than this peer, and no transfer of that log is in progress. */
   isMissingLocally(entry: DigestEntry, now: number): boolean {
     const member = this.#memberList.getById(entry.id)
     if (member === undefined) return !this.#memberList.isIgnored(entry.id)
@@ -204,9 +211,12 @@ export class GapDetector {
   // ---- entries in flight
 
   /**
-   * Suppresses repairs of a log for a while after a broadcast over a connection or a slow link, since more may follow.
-   * A gap cancels the wait, and late batches from a slow relay don't restart it. A broadcast with no new entries counts
-   * only in legacy mode, where every request would cause the whole backlog to be resent.
+   * Called for each section of a broadcast. If it came over a connection or a slow link, more entries may follow, so
+   * repairs of that log are suppressed for a while.
+   *
+   * A gap in the log ends the suppression, and late batches from a slow relay don't restart it. A broadcast with no new
+   * entries suppresses repairs only in legacy mode, where every repair request would cause the whole backlog to be
+   * resent.
    */
   expectMoreEntries({ member, gap, advanced, reached, latest }: SectionOutcome, via: Send['via'], now: number): void {
     if (member === undefined) return
@@ -229,7 +239,8 @@ export class GapDetector {
   onDeltaSection(outcome: SectionOutcome, sender: string, via: Send['via'], now: number): void {
     const { member, gap, reached, latest, unverifiedPeer } = outcome
     if (gap) this.onIncompleteSection(outcome, sender, now)
-    // This is either a delayed message or a peer whose clock was set back. Only a response can show which.
+    // The section says that a forgotten peer is alive. Either the message was delayed, or that peer really is running,
+    // for example with its clock set back. Start an exchange, because only a response can show which.
     if (unverifiedPeer !== undefined) this.scheduleRepair(unverifiedPeer, now)
     if (member === undefined || gap) return
     if (reached < latest && via === 'stream') ReplicationState.expectEntries(member, now + nextBatchTimeoutMs)
@@ -240,7 +251,10 @@ export class GapDetector {
     return Math.max(minGraceMs, this.#measuredGraceMs * 2 ** ((this.#measuredAt - now) / graceHalfLifeMs))
   }
 
-  /** Called when a bulk transfer has duplicated entries that arrived in the meantime. */
+  /**
+   * Doubles the grace period before repairs. Called when a repair has only duplicated entries that arrived in the
+   * meantime.
+   */
   onPrematureRepair(now: number): void {
     this.#measuredGraceMs = Math.min(maxGraceMs, this.#graceMs(now) * 2)
     this.#measuredAt = now

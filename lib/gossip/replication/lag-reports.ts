@@ -9,13 +9,17 @@ import type { Outbox } from './outbox.js'
 
 /**
  * Tells a writer that its broadcasts are reaching this peer too late. In a large cluster, a writer gets receipts from
- * only a few readers, so it wouldn't otherwise notice. The report takes the form of an offer of the writer's own log.
+ * only a few readers, so it wouldn't otherwise notice. The report is an offer message for the writer's own log, which
+ * the writer treats as a receipt.
  */
 export class LagReports {
   readonly #memberList: MemberList
   readonly #legacyMode: LegacyMode
   readonly #outbox: Outbox
-  /** Per log: a version that a partner had before this peer did, and when that was noticed or last reported. */
+  /**
+   * For each log, a version that another peer has but this peer doesn't, and when that was noticed or last reported to
+   * the writer.
+   */
   readonly #missingVersions = new WeakMap<Member, { readonly version: number; at: number }>()
 
   constructor(memberList: MemberList, legacyMode: LegacyMode, outbox: Outbox) {
@@ -24,7 +28,7 @@ export class LagReports {
     this.#outbox = outbox
   }
 
-  /** Called when a partner reports its version of a log. */
+  /** Called when another peer reports its version of a log. */
   recordPartnerVersion({ id, max }: DigestEntry, now: number): void {
     const owner = this.#memberList.isSmall ? undefined : this.#memberList.getById(id)
     if (owner === undefined || max <= owner.maxVersion) return
@@ -32,7 +36,10 @@ export class LagReports {
       this.#missingVersions.set(owner, { version: max, at: now })
   }
 
-  /** Called when a broadcast of a member's log arrives. */
+  /**
+   * Called when a broadcast of a member's log arrives. Reports to that member if this peer has been missing entries for
+   * `lagThresholdMs`.
+   */
   onBroadcast(owner: Member, now: number): void {
     const missing = this.#memberList.isSmall ? undefined : this.#missingVersions.get(owner)
     if (missing === undefined || missing.version <= owner.maxVersion || now < missing.at + lagThresholdMs) return

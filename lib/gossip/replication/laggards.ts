@@ -7,18 +7,24 @@ import { writeOffer } from '../wire/pull.js'
 import type { FlowControl } from './flow.js'
 import type { Outbox } from './outbox.js'
 
-/** How long a member must stay behind to become a laggard. One that has merely paused catches up sooner. */
+/** How long a member must stay behind to become a laggard. A member that has merely stalled catches up sooner. */
 const catchUpMs = 1_000
-/** An offer, its pull and the next receipt take this many round trips, even if a member keeps up. */
+/**
+ * A member is allowed this many round trips of extra lag, because an offer, the pull and the next receipt take that
+ * long even if the member keeps up.
+ */
 const graceRoundTrips = 3
 /** Receipts that are further apart than this don't show whether the member stayed behind in between. */
 const maxReceiptGapMs = 5_000
 /** How long a member remains a laggard after it was last behind. The period grows if it keeps falling behind. */
 const laggardDurationMs = { min: 1_000, max: 20_000 }
 const backoffFactor = 4
-/** The minimum interval between offers. */
+/** The minimum interval between the offer messages that tell laggards to pull new entries. */
 const offerIntervalMs = 100
-/** Each laggard costs an offer and splits an arc in two. Members beyond this limit continue to receive broadcasts. */
+/**
+ * The maximum number of laggards, since each needs its own offer messages and splits a broadcast's relay range in two.
+ * Other slow members continue to receive broadcasts.
+ */
 const maxLaggards = 64
 
 /** The latest period in which a member fell behind repeatedly. */
@@ -28,8 +34,8 @@ interface LagPeriod {
 }
 
 /**
- * Tracks the members that can't keep up with the local log. They receive offers instead of broadcasts, which would only
- * consume the bandwidth they need to catch up.
+ * Tracks the members that can't keep up with the local log. Instead of broadcasts, which would only consume the
+ * bandwidth they need to catch up, they receive offer messages that tell them to pull.
  *
  * One live member always receives broadcasts, however slow it is, because only the connections that carry broadcasts
  * apply backpressure to the writer.
@@ -41,9 +47,12 @@ export class Laggards {
   readonly #flow: FlowControl
   readonly #laggards = new Set<Member>()
   readonly #lagPeriods = new WeakMap<Member, LagPeriod>()
-  /** The members whose recent receipts all showed them to be behind, with the times of the first and last of those. */
+  /**
+   * The members whose recent receipts all showed them to be behind. `since` is the time of the first such receipt, and
+   * `at` of the latest.
+   */
   readonly #behindMembers = new Map<Member, { readonly since: number; at: number }>()
-  /** The members that a broadcast has skipped since the last offer. */
+  /** The laggards that a broadcast has skipped since they were last sent an offer message. */
   readonly #skippedMembers = new Set<Member>()
   #nextOfferAt = -Infinity
 
@@ -61,8 +70,8 @@ export class Laggards {
       return
     }
     const earlier = this.#behindMembers.get(member)
-    // A member can catch up between two pauses without sending a receipt. If it now has nearly everything that was
-    // written before its previous receipt, a new period starts.
+    // A member can catch up between two stalls without sending a receipt. If it now has nearly everything that was
+    // written before its previous receipt, restart the measurement of how long it has been behind.
     const missingSince = now - this.#flow.ageAfter(member.replication.ackedVersion, now)
     const behind =
       earlier !== undefined && missingSince + catchUpMs / 2 < earlier.at ? earlier : { since: now, at: now }
@@ -90,7 +99,10 @@ export class Laggards {
     return this.#flow.isOverrun(member.replication.ackedVersion, graceRoundTrips * roundTripMs, now)
   }
 
-  /** The current laggards. Only a receipt shows that one has caught up, as a silent member may be receiving nothing. */
+  /**
+   * Returns the current laggards. A member stays a laggard until a receipt shows that it has caught up, because a
+   * silent member may be receiving nothing.
+   */
   current(now: number): ReadonlySet<Member> {
     const lagging = this.#laggards
     if (lagging.size === 0) return lagging
@@ -104,7 +116,10 @@ export class Laggards {
     return lagging
   }
 
-  /** Call before broadcasting local entries. Returns the members to skip, and schedules an offer for them. */
+  /**
+   * Call before broadcasting local entries. Returns the laggards to skip, and schedules an offer message that tells
+   * them to pull.
+   */
   skip(now: number): ReadonlySet<Member> {
     const lagging = this.current(now)
     if (lagging.size === 0) return lagging
@@ -125,7 +140,8 @@ export class Laggards {
         if (now >= at + maxReceiptGapMs) this.#behindMembers.delete(member)
     if (now < this.nextWake) return
     const chunks = [writeOffer(this.#outbox.startMessage(Message.offer), 0, [this.#memberList.self], now)]
-    // A datagram would overtake queued broadcasts, and trigger a pull whose response would have to wait behind them.
+    // Use the connection. A datagram would overtake queued broadcasts, and trigger a pull whose response would have to
+    // wait behind them.
     for (const { name, isLive } of this.#skippedMembers) if (isLive) this.#outbox.stream('repair', name, chunks)
     this.#skippedMembers.clear()
     this.#nextOfferAt = now + offerIntervalMs

@@ -26,7 +26,7 @@ export class Outbox {
   readonly tag: readonly [number, number]
   /** The size of the largest message that fits in a datagram along with its checksum. */
   readonly maxDatagramBytes: number
-  /** How many times any member has reached `maxUnanswered`. */
+  /** How many times any member has become unreachable by UDP, after `maxUnansweredDatagrams`. */
   udpFailures = 0
   readonly #scratch = new Writer(2_048)
   readonly #config: GossipConfig

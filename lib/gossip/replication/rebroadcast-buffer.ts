@@ -9,7 +9,7 @@ const retentionMs = 1_000
 const maxRetained = 64
 const maxBodyBytes = 8 << 10
 
-/** A broadcast without its header, and the arcs that it was sent to. */
+/** A broadcast without its header, and the ring segments (arcs) that it was sent to. */
 export interface SentBroadcast {
   readonly body: Uint8Array
   readonly ring: 0 | 1
@@ -17,8 +17,8 @@ export interface SentBroadcast {
 }
 
 /**
- * Retains recent small broadcasts that were sent over connections, so that they can be resent. They use only one ring,
- * so a crashed relay would otherwise lose a broadcast for its whole arc.
+ * Retains recent small broadcasts that were sent over connections, so that they can be resent if a relay crashes. Such
+ * a broadcast has no redundant second copy, so all members behind that relay would otherwise miss it.
  */
 export class RebroadcastBuffer {
   readonly #retained: { readonly sent: SentBroadcast; at?: number }[] = []
@@ -33,15 +33,18 @@ export class RebroadcastBuffer {
   }
 
   /**
-   * Releases the broadcasts that are older than `retentionMs`. A broadcast's age is measured from the first call after
-   * `add`.
+   * Releases the broadcasts that are older than `retentionMs`. A broadcast's age is measured from the first `expire`
+   * call after it was added.
    */
   expire(now: number): void {
     for (const retained of this.#retained) retained.at ??= now
     while ((this.#retained[0]?.at ?? Infinity) <= now - retentionMs) this.#retained.shift()
   }
 
-  /** Returns the broadcasts that a member was recently asked to relay, each with the end of its arc. */
+  /**
+   * Returns the broadcasts that a member was recently asked to relay, each with the ring position at which relaying
+   * stops.
+   */
   getSentVia(relay: Member): { body: Uint8Array; ring: 0 | 1; until: number }[] {
     return this.#retained.flatMap(({ sent: { body, ring, arcs } }) =>
       arcs.filter(({ head }) => head === relay).map(({ until }) => ({ body, ring, until })),

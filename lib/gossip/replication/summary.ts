@@ -6,13 +6,13 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
  * A single number that summarizes the state of all members: the sum of a hash of each member's ID, version and
  * liveness. Peers with equal summaries have the same state, and need no exchange.
  *
- * Only changed members are rehashed. Recent values are remembered, because a partner that has one of them is merely
+ * Only changed members are rehashed. Recent values are remembered, because a peer that reports one of them is merely
  * behind, whereas an unknown value means that this peer is missing something.
  */
 export class Summary {
   /** The latest result of `value`. */
   #value = 0
-  /** Whether `#stale` has members. */
+  /** Whether any member has changed since `#value` was computed. */
   #isStale = false
   readonly #staleMembers = new Set<Member>()
   #low = 0

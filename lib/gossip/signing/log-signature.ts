@@ -7,7 +7,8 @@ import type { SignatureProvider, Signer, Verifier } from './signature-provider.j
 import { readTrailerLength, trailerLengthBytes } from '../state/value-heap.js'
 
 /**
- * The size of a signed head's fields before the signature: head version, event count, heartbeat, entry count and salt.
+ * The size of the fields that precede the signature in a `SignedHead`: newest version, event count, heartbeat, entry
+ * count and salt.
  */
 const signedFieldsBytes = 3 * 6 + 1 + saltBytes
 const maxSignedHeadBytes = signedFieldsBytes + maxSignatureBytes
@@ -15,8 +16,8 @@ const maxSignedHeadBytes = signedFieldsBytes + maxSignatureBytes
 const trailerFooterBytes = 6 + 1 + 1 + trailerLengthBytes
 
 /**
- * The data that the owner signs along with a Merkle root. It describes a batch of `count` entries that ends at version
- * `head`, the newest in the log.
+ * A signed description of a batch of log entries, which the owner signs along with the batch's Merkle root. The batch
+ * has `count` entries and ends at version `head`, the newest in the log at that time.
  */
 class SignedHead {
   readonly bytes: Uint8Array
@@ -120,8 +121,8 @@ export class LogSignature {
   }
 
   /**
-   * Verifies a signed head and its Merkle root, and remembers the newest one. Returns false if the owner did not sign
-   * it.
+   * Verifies the signature of a batch (its `SignedHead` and Merkle root), and remembers the newest batch. Returns false
+   * if the owner did not sign it.
    */
   accept(signedHead: SignedHead, root: Uint8Array): boolean {
     if (this.#newestSignedHead !== undefined && areEqual(signedHead.bytes, this.#newestSignedHead.bytes))
@@ -286,8 +287,8 @@ export class EntryProofs {
 }
 
 /**
- * Encodes the credential that starts every standalone proof from a log: the incarnation and its certificate. A
- * standalone proof shows who wrote an entry to peers that don't have that log.
+ * Encodes a log's credential: the owner's incarnation and certificate. Every standalone proof from that log starts with
+ * it. A standalone proof shows who wrote an entry, even to peers that don't have the log.
  */
 export function encodeCredential({ certificate, incarnation }: LogSignature): Uint8Array {
   const writer = new Writer()
@@ -296,7 +297,7 @@ export function encodeCredential({ certificate, incarnation }: LogSignature): Ui
   return writer.take()
 }
 
-/** Returns the size of the credential at the start of a proof, or 0 if there is none. */
+/** Returns the size of the credential (incarnation and certificate) at the start of a proof, or 0 if there is none. */
 export function credentialLength(proof: Uint8Array): number {
   return (
     tryParse(() => {
@@ -325,8 +326,8 @@ export function encodeProof(entry: Entry): Uint8Array {
 }
 
 /**
- * Verifies standalone proofs that share one credential. Consecutive proofs from the same batch need only one signature
- * check.
+ * Verifies proofs of authorship for the entries of one log, without needing the log itself. Consecutive proofs from the
+ * same batch need only one signature check.
  */
 export class ProofChecker {
   readonly #signature: LogSignature | undefined
@@ -340,7 +341,10 @@ export class ProofChecker {
     })
   }
 
-  /** Whether a proof, without its credential, shows that the owner wrote this key and value. Never throws. */
+  /**
+   * Whether a proof shows that the owner wrote this key and value. `proof` excludes the credential that was passed to
+   * the constructor. Never throws.
+   */
   verify(proof: Uint8Array, key: string, value: Uint8Array): boolean {
     const signature = this.#signature
     if (signature === undefined) return false

@@ -10,7 +10,7 @@ interface Hasher {
 export const leafPrefix = 0
 const nodePrefix = 1
 
-/** Number of levels above the leaves. */
+/** Returns the number of levels above the leaves in a tree with `count` leaves. */
 export function treeDepth(count: number): number {
   return 32 - Math.clz32(count - 1)
 }
@@ -82,7 +82,9 @@ export class AuditPaths {
     return this.#previousLeafIndex < 0
   }
 
-  /** Number of hashes sent for a leaf. */
+  /**
+   * Returns how many hashes of a leaf's audit path are sent, which excludes those that follow from the previous leaf.
+   */
   countHashesForLeaf(index: number): number {
     return countSiblingsBelow(
       this.isAtFirstLeaf ? treeDepth(this.count) : this.#getJoinLevel(index) - 1,

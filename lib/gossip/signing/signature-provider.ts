@@ -18,7 +18,7 @@ export interface SignatureProvider {
    * Whether the current certificate is valid at this Unix time, and was issued by a different CA than `certificate`.
    */
   hasNewAuthority?(certificate: Uint8Array, wallMs: number): boolean
-  /** Returns a collision-resistant hash of `head` followed by `rest`, which is `hashBytes` long. */
+  /** Returns a collision-resistant hash of `head` followed by `rest`. The hash is `hashBytes` long. */
   readonly hash: (head: BorrowedBytes, rest: Uint8Array) => Uint8Array
   /** Returns `saltBytes` unpredictable bytes. */
   salt(): Uint8Array

@@ -2,11 +2,12 @@ import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * The paged storage of a column. The first page doubles until it reaches the full page size, and then more pages are
- * added. This keeps copies small and wastes little memory.
+ * A growable array of numbers (cells), stored in pages. The first page doubles until it reaches the full page size, and
+ * then more pages are added. This keeps copies small and wastes little memory.
  *
  * Each table entry requires dozens of cell reads and writes, so `at` and `set` make no calls on their fast path, which
- * lets V8 inline them. Each array type has its own pair, because shared methods would convert every integer to a float.
+ * lets V8 inline them. Each subclass implements both methods itself, because shared methods would convert every integer
+ * to a float.
  */
 abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
   /**

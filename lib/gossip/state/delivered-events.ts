@@ -4,23 +4,23 @@ import { getIdentity } from '../identity.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * The key under which an incarnation lists the earlier incarnations whose events it carries over, with the same
- * sequence numbers. This happens when a running peer has to start a new incarnation because its clock was set back.
+ * The key under which a peer lists its earlier incarnations whose events it has carried over, with the same sequence
+ * numbers. Events are carried over when a running peer has to start a new incarnation because its clock was set back.
  */
 export const formerIncarnationsKey = '\0vformer'
 /** Maximum number of former incarnations to list. */
 const maxFormerIncarnations = 16
 
 /**
- * Remembers the last delivered event of each dropped log, to prevent duplicates. A log can return with unexpired events
- * after a long partition, or when this peer is stopped and restarted.
+ * Remembers the last event that was delivered from each log that this peer has removed, so that no event is delivered
+ * twice. A log can come back with unexpired events after a long partition, or when this peer is stopped and restarted.
  */
 export class DeliveredEvents {
   /** By log ID: the sequence number of the latest event, and when the last of the log's events expires. */
   readonly #unexpiredByLogId = new Map<number, { readonly sequence: number; readonly until: number }>()
   /**
-   * The sequence numbers of logs whose events have expired locally, but may not have on other peers. Bounded by
-   * `maxForgottenMembers`.
+   * By log ID, the sequence number of the latest event, for logs whose events have all expired locally. Those events
+   * may not have expired on other peers yet. Bounded by `maxForgottenMembers`.
    */
   readonly #expiredByLogId = new Map<number, number>()
   readonly #maxUnexpired: number
@@ -29,7 +29,9 @@ export class DeliveredEvents {
     this.#maxUnexpired = maxUnexpired
   }
 
-  /** Called when a log is dropped. `until` is when its last event expires. */
+  /**
+   * Records the last delivered event of a log that is being removed. `until` is when the last of its events expires.
+   */
   remember(id: number, sequence: number, until: number, now: number): void {
     if (sequence === 0) return
     const before = this.#unexpiredByLogId.get(id)

@@ -25,8 +25,8 @@ export const maxKind = Kind.leave
 export const timedFlag = 0x80
 
 /**
- * The wire kinds of placeholders, which replace a value or event that exceeds one of the receiver's limits. They are
- * sent only to receivers that have announced the `omissions` extension.
+ * The wire kinds of the placeholders that are sent instead of a value or event that exceeds one of the receiver's size
+ * limits. They are sent only to receivers that have announced the `omissions` extension.
  */
 export const omittedSet = 0x7d
 export const omittedEvent = 0x7e
@@ -50,9 +50,9 @@ export function reservedKey(kind: number, key: string): string {
 }
 
 /**
- * Whether an event is replayed to peers that join later, which is the case if its version minus its sequence number is
- * odd. Relays preserve both numbers, so the flag survives older releases and signing. Only owners that have announced
- * the `newcomers` extension number their events this way.
+ * Whether an event is replayed to peers that join later. The flag is encoded in the parity of the event's version minus
+ * its sequence number, where odd means true. Relays preserve both numbers, so the flag survives older releases and
+ * signing. Only owners that have announced the `newcomers` extension number their events this way.
  */
 export function isForNewcomers(version: number, sequence: number): boolean {
   return (version - sequence) % 2 !== 0
@@ -70,8 +70,9 @@ export function isTableKey(key: string): boolean {
 }
 
 /**
- * Whether a key is internal to the library, such as a dispatcher's service. Internal keys may exceed `maxStateBytes`,
- * unlike keys that contain user data: escaped per-peer keys, shared tables and presence.
+ * Whether a key is internal to the library, such as the key that announces a dispatcher's service. Internal keys may
+ * exceed `maxStateBytes`. Other keys that start with a NUL contain user data, and aren't internal: escaped per-peer
+ * keys, shared tables and presence.
  */
 export function isInternalKey(key: string): boolean {
   return key === '' || (key.charCodeAt(0) === 0 && !isTableKey(key) && key[1] !== '\0' && key[1] !== 'p')
@@ -107,7 +108,9 @@ export class Entry {
   length = 0
   /** When the entry expires by the local clock, or Infinity for never. For a tombstone, when it can be collected. */
   deadline = Infinity
-  /** Location of the encoded key, if the caller requested it. Valid until the key index changes. */
+  /**
+   * The location of the encoded key, if the entry was read without decoding its key. Valid until the key index changes.
+   */
   keyPage: Uint8Array | undefined = undefined
   keyStart = 0
   keyEnd = 0
@@ -125,5 +128,5 @@ export class Entry {
   }
 }
 
-/** An entry reader for an empty log, which always returns undefined. */
+/** An entry iterator function for an empty log, which always returns undefined. */
 export const noEntries = (): Entry | undefined => undefined

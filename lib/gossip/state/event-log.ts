@@ -8,8 +8,8 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { createChunk } from './value-heap.js'
 
 /**
- * The index of each field within an event's cells in {@link EventBlock.numbers} and {@link EventBlock.locations}.
- * `columns` is the number of cells per event in each.
+ * Each event occupies `cellsPerEvent` cells in {@link EventBlock.numbers}, and as many in {@link EventBlock.locations}.
+ * `column` is the index of each field within those cells.
  */
 const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
 const cellsPerEvent = 3
@@ -32,7 +32,7 @@ interface EventBlock {
   readonly numbers: FloatColumn
   /** The kind of each event, and the offset and length of its value. */
   readonly locations: Column
-  /** The buffer that contains the values. Its `live` is the total size of those that haven't been dropped. */
+  /** The buffer that contains the values. `chunk.live` is the total size of the values that haven't been dropped. */
   chunk: ValueChunk
   /** Whether `chunk` is the buffer of a received message rather than a copy. */
   readonly usesMessageBuffer: boolean
@@ -114,8 +114,8 @@ export class EventLog {
   }
 
   /**
-   * Drops the oldest events until the total size is at most `maxBytes`. It never drops the newest event, or any after
-   * `version`.
+   * Drops the oldest events until the total size is at most `maxBytes`. Never drops the newest event, or an event with
+   * a higher version than `version`.
    */
   dropOldest(maxBytes: number, version = Infinity): void {
     while (this.bytes > maxBytes) {
@@ -242,7 +242,7 @@ export class EventLog {
     // The blocks of a log usually have similar numbers of events, so size the new block like the previous one.
     const count = this.#blocks[this.#blocks.length - 1]?.keys.length ?? 1
     const block = this.#newBlock(bytes, memory, count)
-    // The newest block is never compacted, so check the previous one now.
+    // The newest block is never compacted, so the block that was the newest until now may need it.
     if (this.#blocks.push(block) > 1) this.#compactIfSparse(this.#blocks.length - 2)
     return block
   }
@@ -305,7 +305,8 @@ export class EventLog {
   }
 
   /**
-   * Locates the first event after `version`, which may have been dropped. If there is none, returns the end of the log.
+   * Locates the first event after `version`, even if that event has been dropped. If there is none, returns the end of
+   * the log.
    */
   #findFirstAfter(version: number): { block: EventBlock | undefined; index: number; at: number } {
     let at = this.#blocks.length - 1

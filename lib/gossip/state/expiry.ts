@@ -4,8 +4,8 @@ import { thresholds } from '../../common/pure/thresholds.js'
 import { type TimeBucketItem, TimeBuckets } from '../../common/pure/time-buckets.js'
 
 /**
- * The resolution of the timers. Entries expire up to this much late, or later if many are due. Reads check the exact
- * deadline.
+ * The resolution of the expiry timers. Entries are removed up to this much late, or later if many are due. Reads check
+ * the exact deadline.
  */
 const bucketMs = 16
 
@@ -35,13 +35,19 @@ class LinkedTimer implements Timer, TimeBucketItem {
   }
 }
 
-/** Expires entries during protocol ticks, one slice at a time. */
+/**
+ * Expires entries during protocol ticks. Each tick does a limited amount of work (a slice), so that the event loop
+ * isn't blocked.
+ */
 export class Expiry {
   changesUntilCheck = 0
   /** Runs bulk removals that aren't caused by expiry, such as those after a resync. */
   readonly slices = new Slices()
   readonly #timers = new TimeBuckets<LinkedTimer>(bucketMs)
-  /** The extra step budget for the next run, or undefined if the last run handled every timer that was due. */
+  /**
+   * How many extra timers the next `run` may fire to catch up, or undefined if the last run handled every timer that
+   * was due.
+   */
   #extraSteps: number | undefined
 
   /** Creates a timer. `deadline` must be finite. */
@@ -58,12 +64,14 @@ export class Expiry {
     checkAfterChange(this)
   }
 
-  /** When the next bucket is due, or Infinity. */
+  /** When the next timers are due, or Infinity if there are none. */
   get nextDue(): number {
     return this.#timers.firstBucketEnd
   }
 
-  /** Fires the timers that are due, up to one slice's worth. {@link Expiry.nextDue} shows whether any remain. */
+  /**
+   * Fires the timers that are due, up to the work limit for one tick. {@link Expiry.nextDue} shows whether any remain.
+   */
   run(now: number): void {
     const maxSteps = thresholds.sliceSteps + (this.#extraSteps ?? 0)
     const before = chargedSteps()
@@ -75,7 +83,9 @@ export class Expiry {
     this.#extraSteps = this.nextDue <= now ? 0 : undefined
   }
 
-  /** Adds steps to the next slice, for both the timers and `slices`; see `Slices.addStepBudget`. */
+  /**
+   * Raises the work limit of the next tick by `steps`, for both the timers and `slices`; see `Slices.extendNextSlice`.
+   */
   addStepBudget(steps: number): void {
     if (this.#extraSteps !== undefined) this.#extraSteps += steps
     this.slices.extendNextSlice(steps)

@@ -15,15 +15,18 @@ const rowOverheadBytes = 32
 /** The hash value that marks a deleted row. No key has this hash. */
 const deletedHash = 0
 
-/** Initializing this many adjacent slots costs less than rehashing one row. */
+/**
+ * A rehash initializes this many adjacent slots for each row of its work limit, because that costs less than rehashing
+ * one row.
+ */
 const initSlotsPerRehashRow = 16
 
 /**
- * Once this fraction of the memory belongs to deleted rows, compaction can't wait for the next slice, because the
- * application may keep deleting synchronously.
+ * Once this fraction of the memory belongs to deleted rows, deletions also advance the compaction. It can't wait for
+ * the next tick, because the application may keep deleting synchronously.
  */
 const urgentWasteRatio = 15 / 16
-/** While compaction is urgent, each deletion runs this many of its steps. */
+/** Above `urgentWasteRatio`, each deletion runs this many steps of the compaction. */
 const urgentStepsPerDelete = 4
 
 /** An object whose columns are addressed by the rows of an index, and must be updated when the index is compacted. */
@@ -68,7 +71,7 @@ export class KeyIndex implements NumberedRows {
    */
   #rehash: { readonly slots: Uint32Array<ArrayBuffer>; prepared: number; reached: number } | undefined
   #remap = new RowRemap()
-  /** The compaction that is running or waiting for a slice. */
+  /** The compaction that is running or scheduled. */
   #compaction: Steps | undefined
   // Caches the latest lookup, because most callers read a key and then change it.
   #cachedKey: string | undefined = undefined
@@ -96,7 +99,7 @@ export class KeyIndex implements NumberedRows {
     return (this.#cachedRow = this.#probeCachedKey())
   }
 
-  /** The row of the latest lookup's key, or -1. */
+  /** Returns the row of the key that was encoded last, or -1 if it isn't in the index. */
   #probeCachedKey(): number {
     return this.#probe(this.#cachedKeyStart, this.#cachedKeyEnd, this.#cachedKeyHash)
   }
@@ -185,7 +188,7 @@ export class KeyIndex implements NumberedRows {
     return this.#probeCachedKey()
   }
 
-  /** Adds the latest lookup's key as a new row. */
+  /** Adds the key from the latest lookup as a new row. */
   #appendCachedKey(): number {
     const row = this.#rowCount++
     this.#cells.set(2 * row + 1, this.#cachedKeyHash)
@@ -200,7 +203,7 @@ export class KeyIndex implements NumberedRows {
 
   /**
    * Deletes a row. Once deleted rows take up most of the memory, a compaction renumbers the remaining ones from 0. Any
-   * row number can therefore change during this call, or in a later slice.
+   * row number can therefore change during this call, or in a later tick.
    */
   delete(row: number): void {
     assert(this.has(row), 'a row is deleted once')
@@ -242,7 +245,7 @@ export class KeyIndex implements NumberedRows {
     return decodeText(this.#bytes.page(start), offset, offset + length)
   }
 
-  /** Points an entry to the key of a row. */
+  /** Sets an entry's `keyPage`, `keyStart` and `keyEnd` to the location of a row's encoded key. */
   pointToKey(entry: Entry, row: number): void {
     const start = this.#cells.at(2 * row)
     const length = this.#cells.at(2 * row + 2) - start
@@ -285,8 +288,8 @@ export class KeyIndex implements NumberedRows {
   }
 
   /**
-   * Retires this index, and makes its active iterators continue in another one that has all of its keys in the same
-   * order.
+   * Called when another index replaces this one. Active iterators continue in the new index, which must have all of
+   * these keys in the same order.
    */
   redirectIterators(next: RowMapping): void {
     assert(!this.isCompacting, 'an index ends between its compactions')

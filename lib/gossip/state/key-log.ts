@@ -24,12 +24,13 @@ import type { EntryLimits, Omission, OmissionCause, OmissionAwareReceiver } from
 import { Resync, type LogPosition } from './resync.js'
 
 /**
- * A replica's minimum capacity for table records. Records that don't fit arrive through table repair instead.
+ * The minimum number of bytes of table records that a replica accepts. Records that don't fit arrive through table
+ * repair instead.
  */
 const minTableRecordCapacity = 128 << 20
 const manyRecordsBytes = 16 << 10
 
-/** A new entry can cause two steps of work later: expiring it, and collecting its tombstone. */
+/** Each new entry can cause two steps of background work later: expiring it, and garbage-collecting its tombstone. */
 const cleanupStepsPerEntry = 2
 
 /** Receives the changes to a log, in version order. */
@@ -48,7 +49,10 @@ export interface KeyLogListener {
   event(log: KeyLog, entry: Entry): void
   /** The owner dropped `count` consecutive events before they arrived here. */
   eventsMissed(log: KeyLog, count: number): void
-  /** An entry was omitted because it exceeds one of this peer's limits. Its key's previous value has been removed. */
+  /**
+   * An entry wasn't stored because it exceeds one of this peer's size limits. Its key's previous value has been
+   * removed.
+   */
   omitted(log: KeyLog, omission: Omission, cause: OmissionCause): void
   /** The owner's metadata or one of its membership messages arrived. */
   peerEntry(log: KeyLog, entry: Entry): void
@@ -76,7 +80,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   gcVersion = 0
   /** The sequence number of the owner's latest event. */
   eventSequence = 0
-  /** Events up to this sequence number were already delivered from an earlier replica; see `delivered-events.ts`. */
+  /**
+   * Events up to this sequence number were already delivered, before this peer removed an earlier replica of the same
+   * log; see `delivered-events.ts`.
+   */
   deliveredSequence = 0
   /** The sequence number of the first event that reached no handler because this peer was shutting down. */
   firstUndeliveredSequence = Infinity
@@ -86,37 +93,51 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   highestReported = 0
   /** The latest version at which this replica was known to have all of its owner's keys. */
   completeVersion = 0
-  /** When the latest entry arrived, and the latest one that set or deleted a key. */
+  /**
+   * `entryArrivedAt` is when the latest entry arrived, and `keyArrivedAt` when the latest one that set or deleted a key
+   * did.
+   */
   entryArrivedAt = -Infinity
   keyArrivedAt = -Infinity
-  /** When this peer or a partner last lagged behind on this log; see `tables/retention.ts`. */
+  /** When this peer or another reader was last seen to be behind on this log; see `tables/retention.ts`. */
   laggedAt = -Infinity
-  /** When this log was first and last offered to a partner. Resets after a pause; see `tables/retention.ts`. */
+  /**
+   * When this log was first and last offered to another peer for pulling. Reset after a period without offers; see
+   * `tables/retention.ts`.
+   */
   offered: { readonly first: number; last: number } | undefined = undefined
-  /** The version of the application's latest key or event, which table records must not delay. */
+  /**
+   * The version of the latest key or event that the application wrote. Table records must not delay entries up to this
+   * version.
+   */
   lastAppVersion = 0
-  /** The log's latest version when this peer discovered it while joining. Events up to it predate this peer. */
+  /**
+   * The log's latest version when this peer discovered it while joining. Events up to that version were published
+   * before this peer joined.
+   */
   discoveryVersion = 0
   /** Proves that the owner wrote this log. Undefined in clusters without certificates. */
   signature: LogSignature | undefined = undefined
-  /** Values and tombstones. */
+  /** The log's keyed entries, which are its values and tombstones. */
   readonly keyed: KeyedEntries
   protected readonly limits: KeyLogLimits
   protected readonly listener: KeyLogListener
   readonly #expiry: Expiry
   /** Events and membership messages, bounded by `maxEventBytes`. Most logs have none. */
   protected events: EventLog | undefined
-  /** The single timer that represents all events in the expiry queue. No event expires before this timer. */
+  /** The timer for the next event expiry. One timer covers all events of this log, and no event expires before it. */
   #eventTimer: Timer | undefined
-  /** Whether this replica has ever been complete. */
+  /** Whether this replica has ever caught up with the whole log. */
   #hasBeenComplete = false
   /** Only events after this sequence number are reported as missed, because earlier ones may predate this peer. */
   #expectEventsAfterSequence = Infinity
-  /** Undefined before the first resync. */
+  /**
+   * The state of the latest resync, in which the log is received again from the start. Undefined before the first one.
+   */
   #resync: Resync | undefined
-  /** Removes the entries that the latest resync has not confirmed. */
+  /** The background task that removes the old entries that weren't received again in the latest resync. */
   #resyncCleanupTask: Steps | undefined
-  /** Undefined until an entry is omitted. */
+  /** Tracks the entries that weren't stored because of a size limit. Undefined until there is one. */
   #omissions: Omissions | undefined
   /** Table records up to this version have been dropped. */
   #recordsDroppedUntil = 0
@@ -125,7 +146,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   /** Events after this version haven't been sent yet, so they are never dropped to satisfy `maxEventBytes`. */
   protected sentVersion = Infinity
 
-  /** With `isSigned`, `signature` must be set before the log is sent or received. */
+  /** If `isSigned` is true, the caller must set `signature` before the log is sent or received. */
   constructor(name: string, limits: KeyLogLimits, expiry: Expiry, listener: KeyLogListener, isSigned = false) {
     this.name = name
     this.limits = limits
@@ -146,7 +167,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.keyed.keys(now, prefix)
   }
 
-  /** Yields each key that has a value, and undefined for other entries. Entries may change or be cleared mid-walk. */
+  /**
+   * Iterates over the keyed entries, yielding the key if it has a value, and otherwise undefined. The log may be
+   * modified or cleared during iteration.
+   */
   walkKeys(now: number): Iterable<string | undefined> {
     return this.keyed.walkKeys(now)
   }
@@ -161,7 +185,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.events?.bytes ?? 0
   }
 
-  /** Whether this replica has never been complete. */
+  /** Whether this replica is still in its initial sync, and has never caught up with the whole log. */
   get isFirstCopy(): boolean {
     return !this.#hasBeenComplete
   }
@@ -191,7 +215,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.keyed.tableRecordBytes
   }
 
-  /** Whether the log has so much table data that a lagging peer shouldn't also fetch it through table repair. */
+  /**
+   * Whether the log contains so many table records that a peer that is pulling it shouldn't also fetch them through
+   * table repair.
+   */
   get hasManyRecords(): boolean {
     return this.tableRecordBytes >= manyRecordsBytes
   }
@@ -201,7 +228,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return sizeOfValue(this.keyed.get(key))
   }
 
-  /** Whether the owner could restore entries that a relay omitted, or that didn't fit before ample space was freed. */
+  /**
+   * Whether a resync with the owner could restore entries that are missing here. Those are entries that a relay left
+   * out because of its size limits, or that didn't fit here before at least half of `maxStateBytes` was freed.
+   */
   get canRecoverOmissions(): boolean {
     const hasRoom = this.valueBytes <= (this.#omissions?.fullAtBytes ?? -Infinity) - this.limits.maxStateBytes / 2
     return (hasRoom || (this.#omissions?.inherited.size ?? 0) > 0) && this.#isComplete
@@ -216,7 +246,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.keyed.size > 0 || this.isResyncing
   }
 
-  /** Whether a resync is in progress, and has old entries that are still readable but unconfirmed. */
+  /**
+   * Whether a resync is in progress, and entries from before it are still readable although they haven't been received
+   * again.
+   */
   get isResyncing(): boolean {
     return this.#resync?.hasOldEntries === true
   }
@@ -230,8 +263,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /**
-   * Stores an entry at the next version. A replica uses this only for the metadata and capabilities, which were kept in
-   * its `Member` until then.
+   * Stores an entry at the next version. A replica uses this only for the metadata and capabilities, which its `Member`
+   * holds until the replica is created.
    */
   append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
     const before = kind <= Kind.tombstone ? this.keyed.get(key) : undefined
@@ -240,7 +273,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.store(before, kind, key, value, deadline, now)
   }
 
-  /** Stores a local entry that replaces `before`, without reporting that `before` is gone. */
+  /** Stores a local entry that replaces the key's previous entry, `before`. Doesn't notify the listener. */
   protected store(
     before: Entry | undefined,
     kind: Kind,
@@ -257,7 +290,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.maxVersion = this.completeVersion = version
     const entry = new Entry(kind, key, version, deadline)
     if (kind === Kind.event) entry.sequence = ++this.eventSequence
-    // There is no signature before the first start, but `keyed` already uses the signed format.
+    // In a cluster with certificates, `signature` is unset until the peer first starts. Keys that are written before
+    // then must still be stored in the signed format.
     const usesSignedFormat = this.signature !== undefined || (this.keyed.isSigned && kind <= Kind.tombstone)
     const stored = usesSignedFormat ? encodeUnsigned(value, kind, deadline - now) : value
     if (kind > Kind.tombstone) this.#appendEvent(entry, stored)
@@ -265,7 +299,9 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return entry
   }
 
-  /** Returns the steps that drop the table records up to a version, without leaving tombstones. */
+  /**
+   * Returns a background task that removes the table records up to a version from the log, without leaving tombstones.
+   */
   dropTableRecords(version: number): Steps {
     this.sign()
     this.#recordsDropTarget = Math.max(this.#recordsDropTarget, Math.min(version, this.maxVersion))
@@ -283,7 +319,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.#recordsDroppedUntil = Math.max(this.#recordsDroppedUntil, this.#recordsDropTarget)
   }
 
-  /** Keeps the records that {@link KeyLog.dropTableRecords} hasn't reached yet. */
+  /** Cancels {@link KeyLog.dropTableRecords}, keeping the records that it hasn't removed yet. */
   cancelRecordDrop(): void {
     this.#recordsDropTarget = this.#recordsDroppedUntil
   }
@@ -310,19 +346,26 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   /** Signs the entries written since the last signature. Does nothing on a replica, which has no unsigned entries. */
   sign(): void {}
 
-  /** The version up to which this replica either has each entry or knows that it omitted that entry. */
+  /**
+   * The version up to which this replica has no unknown gaps: it either has each entry, or has recorded that the entry
+   * exceeded a size limit.
+   */
   get gaplessVersion(): number {
     return Math.min(this.maxVersion, (this.#omissions?.firstUntrackedVersion ?? Infinity) - 1)
   }
 
-  /** The version up to which a delta after `from` has all entries for a receiver; see {@link Omissions}. */
+  /**
+   * Returns the highest version that a delta after `from` can cover for this receiver, given the entries that weren't
+   * stored here; see {@link Omissions}.
+   */
   completeUntil(from: number, receiver: OmissionAwareReceiver | undefined): number {
     return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
   }
 
   /**
    * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats later events as
-   * new, so a replica that is still making its first copy reports at least the version at which it discovered the log.
+   * new. A replica that is still in its initial sync therefore reports at least the version that the log had when it
+   * was discovered.
    */
   reportedVersion(from: number, receiver: OmissionAwareReceiver | undefined): number {
     const version = this.completeUntil(from, receiver)
@@ -330,7 +373,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return isPartial ? Math.max(version, Math.min(this.discoveryVersion, this.highestReported)) : version
   }
 
-  /** The highest version up to `version` that comes before all events. */
+  /** Returns the last version before the log's first event, or `version` if that is lower. */
   versionBeforeEvents(version: number): number {
     const next = this.events?.after(0) ?? noEntries
     for (let entry = next(); entry !== undefined && entry.version <= version; entry = next())
@@ -340,9 +383,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   /**
    * Writes the records after `from`, stopping before the writer reaches offset `end`. With `atLeastOne`, the first is
-   * written regardless of its size. Signed logs require `proofs`. Entries over the receiver's limits are omitted.
+   * written regardless of its size. Signed logs require `proofs`. Entries that exceed the receiver's size limits are
+   * replaced with placeholders.
    *
-   * @returns the version reached: {@link KeyLog.completeUntil} or `maxVersion` if all fit, `from` if none did
+   * @returns the version reached: {@link KeyLog.completeUntil} or `untilVersion` if all fit, `from` if none did
    */
   writeRecords(
     writer: Writer,
@@ -389,7 +433,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   // ---- receiving deltas
 
-  /** Starts a resync with a sender that has collected tombstones up to `gc`. */
+  /**
+   * Starts a resync, in which the log is received again from the start. `gc` is the version up to which the sender has
+   * garbage-collected tombstones.
+   */
   resync(gc: number): void {
     if (this.#resyncCleanupTask !== undefined) runToCompletion(this.#resyncCleanupTask)
     const version = Math.min(this.gaplessVersion, this.#removeInheritedOmissions() - 1)
@@ -401,7 +448,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.maxVersion = 0
   }
 
-  /** Removes tombstones left by a relay's omissions, which would look like expired keys. Returns the lowest version. */
+  /**
+   * Removes the tombstones that stand in for entries that a relay left out, because a resync would mistake them for
+   * expired keys. Returns the lowest version among those entries, or Infinity.
+   */
   #removeInheritedOmissions(): number {
     let first = Infinity
     for (const [version, key] of this.#omissions?.inherited ?? []) {
@@ -468,7 +518,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.tableRecordBytes + bytes <= Math.max(2 * this.limits.maxStateBytes, minTableRecordCapacity)
   }
 
-  /** Stores an entry without its value. A key becomes a tombstone, kept for the value's TTL plus the grace period. */
+  /**
+   * Stores an entry that exceeds a size limit, without its value. A key is stored as a tombstone, which is kept for the
+   * value's TTL plus the grace period.
+   */
   #storeWithoutValue(entry: Entry, omission: Omission, cause: OmissionCause, now: number): void {
     if (omission.isEvent) {
       this.#reportMissedEvents(entry.sequence)
@@ -484,7 +537,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     if (omission.deadline > now) this.listener.omitted(this, omission, cause)
   }
 
-  /** Omits a value because the replica is full, and removes the key's previous value. */
+  /** Discards a received value because the replica is full, and removes the key's previous value. */
   #dropValueWhenFull(entry: Entry, before: Entry | undefined, omission: Omission, now: number): void {
     if (before !== undefined) this.keyed.expireIfDue(before, now)
     if (before !== undefined) this.keyed.delete(before)
@@ -503,8 +556,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.highestReported = Math.max(this.highestReported, latest)
     if (isComplete && to >= this.highestReported) this.completeVersion = to
     if (eventSequence === undefined || to < this.maxVersion) return
-    // Senders skip replaced entries. Below the highest reported version, a missing key may have been replaced, not
-    // deleted.
+    // End a resync only once it has reached the highest reported version. Senders skip overwritten entries, so before
+    // that, a key that hasn't arrived may have been overwritten rather than deleted.
     if (this.#resync?.isRunning === true && to >= this.highestReported) {
       this.#resync.end()
       this.#expiry.slices.add((this.#resyncCleanupTask = this.#removeUnconfirmed(this.#resync)))
@@ -514,7 +567,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.#expectEventsAfterSequence = 0
   }
 
-  /** Treats events after `count` as missed if they never arrive, even in the first sync, which can take minutes. */
+  /**
+   * Makes this replica report the events after sequence number `count` as missed if they never arrive. This applies
+   * even during the initial sync, which can take minutes.
+   */
   expectEventsAfter(count: number): void {
     this.#expectEventsAfterSequence = Math.min(this.#expectEventsAfterSequence, count)
   }
@@ -531,7 +587,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     if (missing > 0) this.listener.eventsMissed(this, missing)
   }
 
-  /** `value` is a view into the message. A signed log stores `proven` instead: the value followed by its proof. */
+  /**
+   * Applies a received value or tombstone. `value` is a view into the message. A signed log stores `proven` instead,
+   * which is the value followed by its proof.
+   */
   #applyKeyedEntry(entry: Entry, value: Uint8Array, proven: BorrowedBytes | undefined, now: number): void {
     const { key } = entry
     const stored = proven ?? value
@@ -547,7 +606,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     if (before !== undefined) keyed.expireIfDue(before, now)
     const hadValue = before?.kind === Kind.set
     if (isRepeated && hadValue) {
-      // A resync is confirming this entry. Only its remaining TTL can differ, and a tombstone means that it expired.
+      // A resync has delivered this entry again. Only its remaining TTL can differ, and a tombstone means that it has
+      // expired.
       if (this.signature !== undefined) entry.deadline = before.deadline
       else if (entry.kind === Kind.tombstone) this.listener.expired(this, before)
       else entry.deadline = Math.min(entry.deadline, before.deadline)
@@ -569,7 +629,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     else this.listener.tableRecordMissed(this)
   }
 
-  /** The owner stays within `maxStateBytes`, but a replica can temporarily exceed it while deletions are in flight. */
+  /**
+   * Whether this replica may grow to `bytes`. It allows more than `maxStateBytes`, because a replica can temporarily be
+   * larger than the owner's log while deletions are in flight.
+   */
   #hasRoom(key: string, bytes: number): boolean {
     const { maxStateBytes } = this.limits
     if (bytes <= maxStateBytes) return true
@@ -577,7 +640,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return bytes <= room || (isInternalKey(key) && bytes <= room + reservedKeyHeadroomBytes)
   }
 
-  /** The value is a byte range of `message`. A signed log stores `proven` instead: the value followed by its proof. */
+  /**
+   * Applies a received event or membership message, whose value is a byte range of `message`. A signed log stores
+   * `proven` instead, which is the value followed by its proof.
+   */
   #applyEvent(
     entry: Entry,
     message: Uint8Array,
@@ -606,7 +672,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     else this.listener.peerEntry(this, entry)
   }
 
-  /** Removes the entries that weren't in the resent log, because their keys must have been deleted. */
+  /** Removes the old entries that a resync didn't deliver again, because their keys must have been deleted. */
   *#removeUnconfirmed(resync: Resync): Steps {
     for (const entry of this.keyed.unconfirmed()) {
       this.keyed.delete(entry)
@@ -668,8 +734,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 }
 
 /**
- * Estimates the cost of expiring an entry and collecting its tombstone, in slice steps. Long keys cost more, because
- * each of the two operations reads or writes the key up to three times.
+ * Estimates the background work, in steps, of expiring an entry and garbage-collecting its tombstone. Long keys cost
+ * more, because each of the two operations reads or writes the key up to three times.
  */
 function estimateCleanupSteps(key: string): number {
   if (3 * key.length < keyBytesPerStep) return cleanupStepsPerEntry

@@ -22,7 +22,9 @@ export class KeyTable implements RowOwner {
   readonly #heap: ValueHeap
   readonly #expiry: Expiry
   readonly #owner: TimerOwner
-  /** For each row: twice the entry's position in the log, plus its kind. */
+  /**
+   * For each row, the entry's position in `#log` and its kind (value or tombstone), packed as `2 * position + kind`.
+   */
   readonly #positionsAndKinds = new Column(8)
   readonly #timers = new RowTimers()
   readonly #log = new RowLog((row, position) =>
@@ -48,7 +50,7 @@ export class KeyTable implements RowOwner {
     return row < 0 ? undefined : this.#createEntryAt(row, key)
   }
 
-  /** Points a stored entry to the bytes of its key. */
+  /** Sets a stored entry's `keyPage`, `keyStart` and `keyEnd` to the location of its encoded key. */
   pointToKey(entry: Entry): void {
     this.#index.pointToKey(entry, this.#rowOf(entry.key))
   }
@@ -86,7 +88,8 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Returns a function that yields the next confirmed entry after `version` on each call, and undefined at the end.
+   * Returns a function that returns the next entry after `version` on each call, and undefined at the end. Skips
+   * entries from before the last {@link KeyTable.unconfirmAll}.
    *
    * @param keyAs with `bytes`, each entry's `key` is left empty, and the entry points to the encoded key instead
    */
@@ -110,7 +113,7 @@ export class KeyTable implements RowOwner {
     for (const row of this.#log.unconfirmed()) yield this.#createEntryAt(row)
   }
 
-  /** The entry in a row. */
+  /** Creates an `Entry` for a row. */
   #createEntryAt(row: number, key = this.#index.keyAt(row)): Entry {
     const state = this.#positionsAndKinds.at(row)
     const version = this.#log.versionAt(state >>> 1)
@@ -122,8 +125,8 @@ export class KeyTable implements RowOwner {
   // ---- writing
 
   /**
-   * Stores a value or tombstone, replacing the key's previous entry. Copies the value, and points the entry to the
-   * copy.
+   * Stores a value or tombstone, replacing the key's previous entry. Copies the value, and updates `entry` to refer to
+   * the copy.
    */
   put(entry: Entry, source: BorrowedBytes, start: number, end: number): void {
     const { size } = this.#index
@@ -136,7 +139,10 @@ export class KeyTable implements RowOwner {
     checkAfterChange(this)
   }
 
-  /** Replaces the value of a stored entry, which keeps its version. Points the entry to the copy. */
+  /**
+   * Replaces the value of a stored entry, which keeps its version. Copies the value, and updates `entry` to refer to
+   * the copy.
+   */
   replaceValue(entry: Entry, value: BorrowedBytes): void {
     const row = this.#rowOf(entry.key)
     this.#heap.release(row)
@@ -171,12 +177,18 @@ export class KeyTable implements RowOwner {
     return row
   }
 
-  /** Restarts the version order by marking all entries as unconfirmed. They stay readable by key. */
+  /**
+   * Prepares for version numbers to restart, as in a resync. Existing entries stay readable by key, but are left out of
+   * the version order (unconfirmed) until they are stored again.
+   */
   unconfirmAll(): void {
     this.#log.unconfirmAll()
   }
 
-  /** Cancels all timers in slices, so they can still fire until that has finished. The table is read-only afterward. */
+  /**
+   * Starts canceling all timers in the background. They can still fire until that has finished. The table is read-only
+   * afterward.
+   */
   close(): void {
     if (this.#timers.mayHaveTimers) this.#expiry.slices.add(this.#cancelTimers())
   }

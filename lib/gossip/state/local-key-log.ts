@@ -17,7 +17,7 @@ interface CarriedOverEvents {
 export class LocalKeyLog extends KeyLog {
   /** The entries written since the last signature. Limited to `maxSignedBatch`. */
   #unsignedEntries: Entry[] = []
-  /** The sliced renumbering task from the latest `restart`. */
+  /** The background task from the latest `restart`, which renumbers the entries. */
   #renumberTask: Steps | undefined
   /** While a renumbering is in progress: the keys written since it started, ordered by their last write. */
   #keysWrittenDuringRestart: Set<string> | undefined

@@ -25,7 +25,10 @@ export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: st
   }
 }
 
-/** Checks a write against `maxStateBytes`. `countsTombstones` is called only when the log is near that limit. */
+/**
+ * Throws if a write would exceed `maxStateBytes`. `countsTombstones` returns whether tombstones count toward that
+ * limit, and is called only when the log is near it.
+ */
 export function checkRoom(
   { maxStateBytes }: GossipConfig,
   log: KeyLog,

@@ -11,7 +11,10 @@ import type { Outbox } from '../replication/outbox.js'
 /** The minimum interval between reports for the same log and cause. */
 const reportIntervalMs = 10_000
 
-/** Reports omitted entries, both on the peer that omitted them and on the log's owner. */
+/**
+ * Reports log entries that a peer didn't store because they exceed its size limits. Both that peer and the log's owner
+ * emit a notice.
+ */
 export class OmissionReports {
   readonly #config: GossipConfig
   readonly #memberList: MemberList
@@ -25,7 +28,7 @@ export class OmissionReports {
     this.#effects = effects
   }
 
-  /** Called when this peer has omitted an entry. */
+  /** Called when this peer didn't store an entry because of a size limit. */
   onOmitted(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
     if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
     const member = this.#memberList.getByName(owner)
@@ -41,7 +44,7 @@ export class OmissionReports {
     this.#outbox.stream('repair', owner, [writer.take()])
   }
 
-  /** Handles a report that another peer has omitted entries of the local log. */
+  /** Handles a report that another peer didn't store entries of the local log, because they exceed its size limits. */
   receive(reader: Reader, sender: Member): void {
     const cause = omissionCauses[reader.u8()]
     const limit = reader.varint()

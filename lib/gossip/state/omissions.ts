@@ -9,16 +9,19 @@ export interface EntryLimits {
   readonly maxValueBytes: number
 }
 
-/** The limits that can make a peer omit another peer's entry. The index in this array is the value on the wire. */
+/**
+ * The size limits that can make a peer omit (not store) another peer's entry. The index in this array is the value on
+ * the wire.
+ */
 export const omissionCauses = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
 
 /**
- * Why an entry was omitted. `source` means that the owner is gone, and the peer that sent its log had itself omitted
- * the entry.
+ * Why an entry wasn't stored: either the size limit that it exceeds, or `source` if its owner is gone and the peer that
+ * sent the log didn't have its value either.
  */
 export type OmissionCause = (typeof omissionCauses)[number] | 'source'
 
-/** A peer that accepts deltas with placeholders for omitted entries. */
+/** A peer that accepts deltas in which oversized entries are replaced with placeholders. */
 export interface OmissionAwareReceiver {
   readonly limits: EntryLimits
   /**
@@ -28,10 +31,13 @@ export interface OmissionAwareReceiver {
   readonly acceptsAnyOmission: boolean
 }
 
-/** How many leading bytes of an omitted value are kept, which is enough for its timestamp. */
+/** How many leading bytes are kept of a value that is too large to store, which is enough for its timestamp. */
 export const omittedHeadBytes = 8
 
-/** The information that is kept about an omitted entry. */
+/**
+ * The information that is kept about an entry that was omitted, meaning that its value wasn't stored because of a size
+ * limit.
+ */
 export interface Omission {
   readonly key: string
   readonly valueBytes: number
@@ -43,7 +49,8 @@ export interface Omission {
 }
 
 /**
- * Describes an omitted entry. `source` contains the first `length` bytes of a value whose full size is `valueBytes`.
+ * Creates the `Omission` for an entry whose value is too large to store or send. `source` contains the first `length`
+ * bytes of the value, whose full size is `valueBytes`.
  */
 export function createOmission(
   entry: Entry,
@@ -57,26 +64,26 @@ export function createOmission(
   return { key: entry.key, valueBytes, head, deadline: entry.deadline, isEvent: entry.kind === Kind.event }
 }
 
-/** The limit that an entry exceeds, if any. */
+/** Returns the name of the size limit that an entry exceeds, if any. */
 export function findExceededLimit(key: string, valueBytes: number, limits: EntryLimits): OmissionCause | undefined {
   if (valueBytes > limits.maxValueBytes) return 'maxValueBytes'
   return key.length * 3 > limits.maxKeyBytes && textLength(key) > limits.maxKeyBytes ? 'maxKeyBytes' : undefined
 }
 
 /**
- * Tracks the entries that a replica has omitted because they exceed one of this peer's limits. A delta must contain
- * every current entry, so the replica serves its log only up to the first omission, unless the receiver would omit that
- * entry too.
+ * Tracks the entries that a replica has omitted (not stored) because they exceed one of this peer's size limits. A
+ * delta must contain every current entry, so the replica sends its log to another peer only up to the first omitted
+ * entry, unless that peer would omit the entry too.
  */
 export class Omissions {
-  /** The omitted entries by version. Limited to `maxOmissions`. */
+  /** The entries that were too large to store, by version. Limited to `maxOmissions`. */
   readonly #omissionsByVersion = new Map<number, Omission>()
   /**
-   * The keys, by version, that are missing only because a relay had omitted them. The owner can send them if it
-   * returns.
+   * The keys, by version, that are missing only because the peer that relayed the log hadn't stored them. The owner can
+   * send them if it comes back.
    */
   readonly inherited = new Map<number, string>()
-  /** The lowest version that was omitted but isn't in `#tracked`. */
+  /** The lowest version of an entry that wasn't stored and isn't in `#omissionsByVersion` either. */
   firstUntrackedVersion = Infinity
   /** The size of the replica's values when it last ran out of space, or -Infinity if it never has. */
   fullAtBytes = -Infinity
@@ -91,7 +98,7 @@ export class Omissions {
     this.#markUntracked(version)
   }
 
-  /** Removes the omitted events that have expired. */
+  /** Stops tracking the oversized events that have expired. */
   expire(now: number): void {
     for (const [version, { isEvent, deadline }] of this.#omissionsByVersion) {
       if (isEvent && deadline <= now) this.#omissionsByVersion.delete(version)
@@ -110,7 +117,7 @@ export class Omissions {
     this.#omissionsByVersion.delete(version)
   }
 
-  /** Called when the tombstone that represented the omitted entry with this version has been collected. */
+  /** Called when the tombstone that stood in for the oversized entry with this version has been garbage-collected. */
   onTombstoneCollected(version: number, now: number): void {
     if ((this.#omissionsByVersion.get(version)?.deadline ?? now) > now) this.#markUntracked(version)
     this.#omissionsByVersion.delete(version)
@@ -124,7 +131,10 @@ export class Omissions {
     return this.#omissionsByVersion.get(version)
   }
 
-  /** Returns the highest version up to which a delta that starts after `from` is complete for this receiver. */
+  /**
+   * Returns the highest version that a delta after `from` can cover without leaving out an entry that this receiver
+   * would store.
+   */
   completeUntil(from: number, receiver: OmissionAwareReceiver | undefined): number {
     let first = this.firstUntrackedVersion
     for (const [version, { key, valueBytes }] of this.#omissionsByVersion) {

@@ -19,14 +19,18 @@ export interface LogPosition {
 }
 
 /**
- * Whether a delta from `ours` can advance a replica at (`gc`, `max`). A replica that is in the middle of a resync can't
- * use a log that ends below its `gc`, because that log may still contain deleted keys.
+ * Whether the local log (`ours`) has entries that another replica can apply. `max` and `gc` are that replica's
+ * `maxVersion` and `gcVersion`. A replica that is in the middle of a resync can't use a log that ends below its `gc`,
+ * because that log may still contain deleted keys.
  */
 export function canAdvance(ours: LogPosition, { max, gc }: { readonly max: number; readonly gc: number }): boolean {
   return max < ours.maxVersion && (max >= gc || gc <= Math.max(ours.gcVersion, ours.maxVersion))
 }
 
-/** Whether a replica at (`gc`, `max`) may have missed a tombstone that `ours` has collected. */
+/**
+ * Whether a replica must receive the whole log again, because it may have missed a tombstone that `ours` has
+ * garbage-collected. `max` and `gc` are the replica's `maxVersion` and `gcVersion`.
+ */
 export function needsResync(ours: Pick<LogPosition, 'gcVersion'>, max: number, gc: number): boolean {
   return max < ours.gcVersion && gc < ours.gcVersion
 }
@@ -34,9 +38,12 @@ export function needsResync(ours: Pick<LogPosition, 'gcVersion'>, max: number, g
 /** The resync state of a replica. */
 export class Resync {
   isRunning = false
-  /** Whether the running resync has old entries to confirm. */
+  /** Whether the replica had entries when the current resync started. They are removed unless they arrive again. */
   hasOldEntries = false
-  /** The extra capacity that the old entries may use beyond the usual size limit, until they are removed. */
+  /**
+   * How many bytes the replica may exceed its usual size limit by, until the entries from before the resync are
+   * removed.
+   */
   extraBytes = 0
   /** The highest version up to which the replica had no gaps before its latest resync. */
   #versionBeforeResync = 0

@@ -5,7 +5,7 @@ import { Column, FloatColumn } from './columns.js'
 /** The row value that marks an entry as replaced or deleted. */
 const noRow = 0xffff_ffff
 
-/** A position in the log that is updated when a sweep moves entries. */
+/** A position in the log that is kept up to date when compaction moves entries. */
 interface Cursor {
   position: number
 }
@@ -24,10 +24,16 @@ export class RowLog {
   #length = 0
   /** Number of entries. */
   #size = 0
-  /** Entries before this position are unconfirmed. From this position on, versions are in ascending order. */
+  /**
+   * The position of the first entry that was appended after the last `unconfirmAll`. From there on, versions are in
+   * ascending order.
+   */
   readonly #firstConfirmed: Cursor = { position: 0 }
   readonly #cursors = [this.#firstConfirmed]
-  /** The bounds of the gap left by the sweep in progress. Both are 0 if there is no sweep. */
+  /**
+   * The bounds of the gap between the entries that the current compaction (sweep) has moved and the rest. Both are 0 if
+   * no sweep is in progress.
+   */
   #gapStart = 0
   #gapEnd = 0
 
@@ -40,7 +46,10 @@ export class RowLog {
     return this.#versions.at(position)
   }
 
-  /** Returns a function that yields the next confirmed row after `version` on each call, and -1 at the end. */
+  /**
+   * Returns a function that returns the row of the next entry after `version` on each call, and -1 at the end. Skips
+   * entries from before the last `unconfirmAll`.
+   */
   after(version: number): () => number {
     let { position } = this.#firstConfirmed
     for (let high = this.#length; position < high;) {
@@ -104,7 +113,7 @@ export class RowLog {
     this.#sweep(Math.min(this.#length, this.#gapEnd + thresholds.maintenanceRows))
   }
 
-  /** Advances the sweep up to the position `end`. */
+  /** Continues compacting the log, up to the position `end`. */
   #sweep(end: number): void {
     for (; this.#gapEnd < end; this.#gapEnd++) {
       this.#moveCursors()

@@ -2,7 +2,7 @@ import { Column } from './columns.js'
 
 /** Translates between old and new row numbers, so that an iterator can resume after rows have moved. */
 export interface RowMapping {
-  /** The mapping that takes over once all rows have moved. */
+  /** The mapping for the following compaction, which is set once all rows have moved. */
   readonly next: RowMapping | undefined
   /** Returns the number that a row had before it moved. Valid only while `next` is undefined. */
   toOldRow(row: number): number
@@ -40,8 +40,9 @@ export function* iterateRows(owner: { readonly index: NumberedRows }, { includeA
 }
 
 /**
- * Maps the row numbers of a `KeyIndex` across its next compaction, which moves the rows down one at a time. An iterator
- * remembers its **old** row number, from before the compaction, and uses this mapping to find its position again.
+ * Translates between the row numbers of a `KeyIndex` before and after a compaction, which moves the rows down one at a
+ * time. An iterator remembers its **old** row number, from before the compaction, and uses this mapping to find its
+ * position again.
  */
 export class RowRemap implements RowMapping {
   /** The compaction has processed all old row numbers below this one. */

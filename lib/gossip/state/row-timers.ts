@@ -5,7 +5,7 @@ import type { Timer } from './expiry.js'
 export class RowTimers {
   readonly #pages: ((Timer | undefined)[] | undefined)[] = []
 
-  /** If false, no row has a timer. */
+  /** Whether any row may have a timer. If false, none has. */
   get mayHaveTimers(): boolean {
     return this.#pages.length > 0
   }

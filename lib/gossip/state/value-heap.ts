@@ -64,11 +64,11 @@ export class ValueHeap {
     chunk.used += size
     chunk.live += size
     this.#liveBytes += size
-    // The current chunk is never compacted, so check the previous one now.
+    // The chunk that is being filled is never compacted, so a chunk that has just stopped being filled may need it.
     if (before !== 0 && before !== this.#currentChunkId) this.#compactIfSparse(before)
   }
 
-  /** Points an entry to the value of a row. */
+  /** Sets an entry's `chunk`, `offset` and `length` to the location of a row's value. */
   pointToValue(entry: Entry, row: number): void {
     const chunk = this.#chunks[this.#locations.at(2 * row)]
     const head = this.#locations.at(2 * row + 1)
@@ -171,8 +171,8 @@ export class ValueHeap {
   #reserve(length: number): number {
     const current = this.#chunks[this.#currentChunkId]
     if (current !== undefined && current.bytes.length - current.used >= length) return this.#currentChunkId
-    // Size a new chunk like the total of all current values, so that a log with one small key stays small no matter how
-    // often that key changes.
+    // Make a new chunk as large as all current values together, within limits, so that a log with one small key stays
+    // small no matter how often that key changes.
     const size = Math.min(thresholds.maxChunkBytes, Math.max(minChunkBytes, this.#liveBytes))
     if (size === thresholds.maxChunkBytes) crossings.maxChunkBytes++
     const chunkId = this.#freeChunkIds.pop() ?? this.#chunks.length

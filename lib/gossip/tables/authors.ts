@@ -7,8 +7,8 @@ export class Author {
   readonly name: string
   readonly hash: number
   /**
-   * With certificates, `credential` is the common prefix of the author's proofs, and `sender` is the peer that its
-   * writes were received from.
+   * With certificates, `credential` contains the author's incarnation and certificate, which all of its proofs start
+   * with. `sender` is the peer that the author's writes were received from.
    */
   readonly credential: Uint8Array | undefined
   readonly sender: string
@@ -28,7 +28,7 @@ export class Author {
     return `${this.name} ${this.sender} ${this.credential?.join() ?? ''}`
   }
 
-  /** Whether a proof, without its credential, shows that this author wrote a key and value. */
+  /** Whether a proof shows that this author wrote a key and value. `proof` excludes the author's `credential`. */
   verifyWrite(
     provider: SignatureProvider,
     cluster: string,

@@ -17,7 +17,7 @@ export function bucketOf(keyHash: number): number {
   return keyHash >>> 20
 }
 
-/** A set of buckets, one bit each. */
+/** A set of checksum buckets, stored as one bit each. */
 export class BucketSet {
   readonly bits: Uint8Array
 
@@ -48,8 +48,8 @@ export class BucketSet {
 }
 
 /**
- * The checksums of all tables, overall, per group and per bucket. Each is the sum of its entries' fingerprints, so
- * peers with equal checksums have the same entries.
+ * The checksums of all tables, overall, per group and per bucket. Each is the sum of its entries' hashes
+ * (fingerprints), so peers with equal checksums have the same entries.
  *
  * Values and deletions are summed separately. Peers forget deletions at different times, so most comparisons use only
  * the values. These still reveal any missed deletion that matters, because the value that it should have removed is

@@ -3,13 +3,16 @@ import { Malformed, type Reader } from '../wire/bytes.js'
 import type { Steps } from '../../common/pure/slices.js'
 import { mixSigned } from './checksums.js'
 
-/** The encoded size of one pair: a key's hash and its entry's fingerprint. */
+/**
+ * The encoded size of one item in a table repair request: the hash of a key, and the hash (fingerprint) of its entry.
+ */
 const pairBytes = 8
 const pairsPerStep = 8
 
 /**
- * The set of entries that the receiver of a repair already has, stored as a hash table with linear probing. Filling a
- * Map with that many entries would block the event loop.
+ * The table entries that a peer requesting a repair already has, each identified by a pair of hashes: of its key, and
+ * of its write (the fingerprint). They are stored in a hash table with linear probing, because filling a Map with that
+ * many entries would block the event loop.
  */
 export class FingerprintSet {
   /**
@@ -37,7 +40,7 @@ export class FingerprintSet {
     this.#request = request
   }
 
-  /** Reads the pairs from the request into the hash table, in slices. */
+  /** Reads the hash pairs from the request into the set, yielding regularly so that the event loop isn't blocked. */
   *read(): Steps {
     const request = this.#request
     for (let count = 0; request.left > 0; count++) {

@@ -9,12 +9,15 @@ import { startRepairMessage, Step } from './steps.js'
 import type { Checksums } from './checksums.js'
 import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.js'
 
-/** The key that a peer has in its log while it holds spare IDs. Its value is the number of spares, in two bytes. */
+/**
+ * The key that a peer sets in its log while it holds unused (spare) counter writer IDs. Its value is the number of
+ * those IDs, in two bytes.
+ */
 export const sparesKey = '\0vspares'
 
-/** How long a joining peer waits for an ID. It still accepts one that arrives later. */
+/** How long a joining peer waits to be given a counter writer ID. It still accepts one that arrives later. */
 const requestTimeoutMs = 2_000
-/** How long a leaving peer waits for its heir to acknowledge the IDs. */
+/** How long a leaving peer waits for the peer that takes over its writer IDs (the heir) to acknowledge them. */
 const ackTimeoutMs = 1_000
 
 /** The dependencies of {@link IdHandoff}. */
@@ -29,20 +32,23 @@ export interface IdHandoffDeps {
   advertiseSpares(value: Uint8Array | undefined, now: number): void
   /** Postpones dropping the connection to a member that has left. */
   keepConnection(leaver: string, now: number): void
-  /** Called when a request for an ID has been settled, with or without one. */
+  /** Called when a request for a writer ID has finished, whether or not it produced an ID. */
   requestSettled(now: number): void
 }
 
 /**
- * The `counterHandoff` option: passes writer IDs from leaving peers to joining ones, through a peer that keeps running.
+ * Implements the `counterHandoff` option: passes counter writer IDs from leaving peers to joining ones. In between, a
+ * peer that keeps running (the heir) holds them as spares.
  *
- *     leaving peer            heir                      joining peer
- *       offer   ──────────▶
- *               ◀──────────   claimsIds
- *       ids     ──────────▶
- *               ◀──────────   hasIds
- *                                        ◀──────────    wantsId
- *                             ids        ──────────▶    then a deep repair, unless the checksums match
+ * ```text
+ * leaving peer            heir                      joining peer
+ *   offer   ──────────▶
+ *           ◀──────────   claimsIds
+ *   ids     ──────────▶
+ *           ◀──────────   hasIds
+ *                                    ◀──────────    wantsId
+ *                         ids        ──────────▶    then a deep repair, unless the checksums match
+ * ```
  *
  * Two rules keep the totals exact, and neither depends on clocks or failure detection:
  *
@@ -54,16 +60,18 @@ export interface IdHandoffDeps {
 export class IdHandoff {
   readonly #deps: IdHandoffDeps
   /**
-   * The leaving members whose final tables this peer had received before it started leaving itself. It accepts their
-   * IDs.
+   * The leaving members whose writer IDs this peer accepts, because it received their final tables before it started
+   * leaving itself.
    */
   readonly #claimedMembers = new WeakSet<Member>()
   #request: IdRequest | undefined
-  /** Set while `Joining` waits for an ID. */
+  /** Set while this peer is joining and waiting for a writer ID: the deadline, and the members that it has asked. */
   #idSearch: { readonly until: number; readonly asked: Set<Member> } | undefined
   #isLeaving = false
   #heir: Member | undefined
-  /** The number of messages that the heir has yet to acknowledge, and when to stop waiting. */
+  /**
+   * The number of `ids` messages that the peer taking over the IDs has yet to acknowledge, and when to stop waiting.
+   */
   #unackedMessages = 0
   #ackDeadline = -Infinity
 
@@ -85,7 +93,10 @@ export class IdHandoff {
     return false
   }
 
-  /** Returns whether a request can still succeed. Restarts its repair if that was abandoned. */
+  /**
+   * Returns whether the pending request for a writer ID can still succeed. If the ID has arrived but fetching its
+   * holder's tables was interrupted, fetches them again.
+   */
   #continueRequest(): boolean {
     if (this.#request?.holder.isLive !== true) return false
     if (this.#request.id !== undefined && !this.#deps.repairReceiver.isBusy) this.#fetchTables(this.#request)
@@ -116,7 +127,10 @@ export class IdHandoff {
     this.#deps.repairReceiver.enqueue(idRequest.holder.name, { isDeep: true, isOffered: true, idRequest })
   }
 
-  /** Called when this peer has all entries that a holder had when it sent the requested ID. */
+  /**
+   * Accepts the requested writer ID. Called once this peer has all table entries that the ID's previous holder had when
+   * it sent the ID.
+   */
   onTablesFetched(request: IdRequest, now: number): void {
     if (request !== this.#request || request.id === undefined) return
     this.#deps.ids.inherit(request.id)
@@ -130,13 +144,16 @@ export class IdHandoff {
 
   // ---- holding spares
 
-  /** Records that this peer has a leaving member's final tables, and is about to send it `claimsIds`. */
+  /**
+   * Records that this peer has a leaving member's final tables, and is about to ask for its writer IDs with a
+   * `claimsIds` message.
+   */
   claim(leaver: Member, now: number): void {
     this.#claimedMembers.add(leaver)
     this.#deps.keepConnection(leaver.name, now)
   }
 
-  /** Handles `ids`. Throws `Malformed`. */
+  /** Handles an `ids` message, which passes writer IDs to this peer. Throws `Malformed`. */
   onIds(sender: Member, reader: Reader, now: number): void {
     const { ids, outbox } = this.#deps
     const checksum = reader.u32()
@@ -151,7 +168,10 @@ export class IdHandoff {
       this.#onResponse(request, received[0], checksum, now)
   }
 
-  /** Handles `wantsId`. The sender is still joining, so it may not be a member yet. */
+  /**
+   * Handles a `wantsId` message by sending one spare writer ID, if there is one. The requester is still joining, so it
+   * may not be a member yet.
+   */
   onRequest(sender: string, now: number): void {
     this.#sendIds(sender, this.#isLeaving ? [] : this.#deps.ids.takeSpares(1))
     this.#advertiseSpareCount(now)
@@ -174,7 +194,10 @@ export class IdHandoff {
 
   // ---- leaving
 
-  /** Must be called before the first offer. IDs that find no heir stay with this peer, for its next start. */
+  /**
+   * Must be called before this peer offers its tables to other members. Writer IDs that no member takes over stay with
+   * this peer, for its next start.
+   */
   beginLeave(): void {
     this.#isLeaving = true
     this.#request = undefined
@@ -182,8 +205,8 @@ export class IdHandoff {
   }
 
   /**
-   * Handles `claimsIds`. The heir is the first live member to claim the IDs. It already has their shares, so it can
-   * pass them on even if it starts leaving before they arrive.
+   * Handles a `claimsIds` message. The first live member to claim the writer IDs gets them. It already has their
+   * counter shares, so it can pass the IDs on even if it starts leaving before they arrive.
    */
   onClaim(sender: Member, now: number): void {
     if (this.#heir?.isLive === true || !sender.isLive) return
@@ -200,7 +223,7 @@ export class IdHandoff {
     this.#ackDeadline = now + ackTimeoutMs
   }
 
-  /** Handles `hasIds`, the heir's acknowledgment of the IDs. */
+  /** Handles a `hasIds` message, which acknowledges the writer IDs that this peer sent. */
   onAck(sender: Member): void {
     if (sender === this.#heir) this.#unackedMessages--
   }
@@ -210,13 +233,16 @@ export class IdHandoff {
     if (peer === this.#heir?.name) this.#unackedMessages = 0
   }
 
-  /** Whether IDs are in flight to the heir. Stopping now could lose them, or let a successor start too early. */
+  /**
+   * Whether writer IDs are in flight to the member that is taking them over. Stopping now could lose them, or let a
+   * replacement process start before they are available.
+   */
   awaitsHeir(now: number): boolean {
     return this.#unackedMessages > 0 && now < this.#ackDeadline
   }
 }
 
-/** The number of spare IDs that a live member advertises. */
+/** Returns the number of unused writer IDs that a live member advertises. */
 export function getSpareCount({ isLive, log }: Member, now: number): number {
   const entry = isLive ? log?.get(sparesKey, now) : undefined
   const [high = 0, low = 0] = entry === undefined ? [] : viewValue(entry)

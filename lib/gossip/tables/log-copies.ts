@@ -8,17 +8,17 @@ import { State, type TableEntry, type Table } from './table.js'
 import { compareRecords, type RecordRange } from './winner.js'
 
 /**
- * `settleMs` is how long to wait for a record to appear in a log before copying it. `passIntervalMs` is the interval
- * between passes over the tables.
+ * `settleMs` is how long to wait for a table entry to appear in some peer's log before copying it to the local log.
+ * `passIntervalMs` is the interval between scans of the tables for such entries.
  */
 const settleMs = 500
 const passIntervalMs = 2_000
-/** How long logs keep their records for a joining peer that has requested logs but isn't a member yet. */
+/** How long logs keep their table records for a joining 1.1.0 peer that has requested logs but isn't a member yet. */
 const joinerRetentionMs = 10_000
 
 /** The operations that {@link LogCopies} performs on the local log. */
 export interface LocalLogWriter {
-  /** Writes a copy. Returns false if there is no room for it. */
+  /** Writes a copy of a table record to the local log. Returns false if there is no room for it. */
   copy(storedKey: string, record: Uint8Array, deadline: number, now: number): boolean
   withdraw(storedKey: string, now: number): void
   /** The maximum size of a record. */
@@ -26,20 +26,25 @@ export interface LocalLogWriter {
 }
 
 /**
- * Keeps every table entry in a live peer's log while a peer is running release 1.1.0, which reads only logs.
+ * Keeps every table entry in some live peer's log for as long as any peer runs release 1.1.0, which reads tables only
+ * from logs.
  *
  * - An entry that isn't in any live peer's log is copied to the local log. The key's hash decides which peer does this.
- * - A local record is withdrawn if another live log has a newer one, or has the same one and its owner's name is lower.
+ * - A local record is deleted if another live peer's log has a newer one, or has the same one and that peer's name is
+ *   lower.
  */
 export class LogCopies {
-  /** Logs keep their records until this time for a joining peer that has requested logs. */
+  /** Logs keep their table records until this time, for a joining 1.1.0 peer that has requested logs. */
   keepForJoinerUntil = -Infinity
   readonly #store: TableStore
   readonly #memberList: MemberList
   readonly #localLog: LocalLogWriter
   #currentPass: Iterator<undefined> | undefined
   #nextPassAt = Infinity
-  /** The number of passes since the last change. It rotates the responsibility for each key among the peers. */
+  /**
+   * The number of scans of the tables since the last change. Each scan makes a different peer responsible for copying
+   * each key.
+   */
   #passCount = 0
   /** Keys whose record in the local log may have been superseded. Bounded by the size of that log. */
   readonly #replacedKeys = new Map<string, Table>()
@@ -59,8 +64,8 @@ export class LogCopies {
   }
 
   /**
-   * Whether logs must keep their records, because a peer on an earlier release may still have them and would miss their
-   * removal.
+   * Whether logs must keep their table records, because a peer on an earlier release may still have them and would miss
+   * their removal.
    */
   mustKeepRecords(now: number): boolean {
     const mayLive = (member: Member): boolean =>
@@ -76,14 +81,20 @@ export class LogCopies {
     return this.#memberList.members().some((member) => member.isLive && member.capabilities && readsOnlyLogs(member))
   }
 
-  /** Schedules a pass, because the membership changed or entries arrived outside of any log. */
+  /**
+   * Schedules a scan for table entries that must be copied to the local log, because the membership changed or entries
+   * arrived outside of any log.
+   */
   schedulePass(now: number): void {
     if (this.#store.isEmpty) return
     if (this.#nextPassAt === Infinity && this.#currentPass === undefined) this.#passCount = 0
     this.#nextPassAt = Math.min(this.#nextPassAt, now + settleMs)
   }
 
-  /** Makes all copies immediately, because a 1.1.0 peer is about to get the log list or this peer is leaving. */
+  /**
+   * Immediately copies every table entry that isn't in a live peer's log to the local log. Used when a 1.1.0 peer is
+   * joining, or this peer is leaving.
+   */
   copyAll(now: number): void {
     this.keepForJoinerUntil = now + joinerRetentionMs
     const live = this.#getLiveMembers()
@@ -156,8 +167,9 @@ export class LogCopies {
   }
 
   /**
-   * Withdraws a row's local record if another live log covers it, or copies the row to the local log if no live log has
-   * it and `task` is `copy`. Returns false if the row still needs a copy.
+   * Reconciles a table entry with the local log. Deletes the local record if another live peer's log covers the entry.
+   * If no live peer's log has it and `task` is `copy`, copies it to the local log. Returns false if the entry still
+   * needs a copy.
    */
   #reconcileRow(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
     const storedKey = table.prefix + table.keyAt(row)
@@ -172,7 +184,8 @@ export class LogCopies {
       if (carrier !== self && recordIn(self) !== undefined) this.#localLog.withdraw(storedKey, now)
       return true
     }
-    // A 1.1.0 peer expires values on its own. It needs the deletion only to override a record that is still in a log.
+    // An expired value usually needs no copy, because a 1.1.0 peer expires values on its own. It needs the deletion
+    // only to override a record that is still in a log.
     const isIdle = entry.state === State.expired && this.#memberList.members().every((member) => !recordIn(member))
     if (isIdle || entry.deadline <= now) return true
     return task === 'copy' && this.#localLog.copy(storedKey, this.#encodeCopy(entry), entry.deadline, now)

@@ -13,8 +13,8 @@ export class LogRecords {
   readonly #store: TableStore
   readonly #isSigned: boolean
   /**
-   * Caches the `Author` of each log. A signed log is keyed by its signature, because the local log object outlives an
-   * incarnation.
+   * Caches the `Author` for each log's owner. A signed log is keyed by its signature, because the local log object
+   * outlives an incarnation.
    */
   readonly #authorsByLog = new WeakMap<KeyLog | LogSignature, Author>()
 

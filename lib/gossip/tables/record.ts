@@ -21,14 +21,14 @@ export const recordHeaderBytes = timestampBytes + 1
 export const RecordFlag = {
   /** The key was deleted. There is no value. */
   deleted: 1,
-  /** The name of the origin follows. */
+  /** The record is a copy in another peer's log, and the name of the peer that made the write (its origin) follows. */
   origin: 2,
   /**
-   * This value replaced one that would have lasted longer. Its expiry is therefore remembered like a deletion, so that
-   * the older value can't reappear.
+   * This value replaced one that would have expired later. When this value expires, it is therefore remembered like a
+   * deletion, so that the older value can't reappear.
    */
   keepsTombstone: 4,
-  /** A proof follows the origin. */
+  /** A proof of authorship follows the origin's name. */
   proof: 8,
 } as const
 
@@ -88,11 +88,11 @@ export function isRecord(bytes: BorrowedBytes, start = 0, end = bytes.length): b
   return timestamp > 0 && timestamp <= maxTimestamp
 }
 
-/** A write that another peer has copied to its log. */
+/** A table write that a peer other than its author has copied to its own log, for peers on release 1.1.0. */
 export interface RecordCopy {
   readonly origin: string
   readonly proof: Uint8Array | undefined
-  /** The record as its origin wrote it. */
+  /** The record as its author wrote it. */
   readonly record: Uint8Array
 }
 

@@ -13,22 +13,34 @@ import { bucketCount, bucketOf, BucketSet } from './checksums.js'
 import type { Table } from './table.js'
 import type { IdRequest } from './writer-ids.js'
 
-/** A repair is abandoned after this much silence. The source may just be slow, so its next timeout is doubled. */
+/**
+ * A table repair times out if the peer that is sending the entries is silent for this long. That peer may just be slow,
+ * so its next timeout is doubled, up to `maxSourceTimeoutMs`.
+ */
 const minSourceTimeoutMs = 3_000
 const maxSourceTimeoutMs = 96_000
-/** The delay before retrying a source that was busy. */
+/** The delay before retrying a table repair after the other peer responded that it was busy. */
 const busyRetryDelayMs = 100
-/** The maximum number of queued sources. A leaving source is always added, because it is waiting for confirmation. */
+/**
+ * The maximum number of peers that are queued to fetch table entries from. A leaving peer is always queued, because it
+ * is waiting for confirmation.
+ */
 const maxQueuedRepairs = 4
 const maxSilentSources = 64
-/** A repair requests its buckets in rounds of one window each. It starts with a few, since their size is unknown. */
+/**
+ * A table repair requests its checksum buckets in several rounds, each sized to the link's speed. The first round
+ * requests only this many, since their size is unknown.
+ */
 const firstRoundBuckets = 64
-/** A round of this size requests all remaining buckets. The source's backlog limit then keeps call latency low. */
+/**
+ * Once a round would be this large, it requests all remaining buckets. The sender's backlog limit then keeps call
+ * latency low.
+ */
 const maxRoundBytes = 1 << 20
 /** The maximum batch size, which fits one value at the highest allowed `maxValueBytes`. */
 const maxBatchBytes = 2 ** 30 + (1 << 20)
 
-/** Describes why and how entries are fetched from a source. */
+/** Describes why and how table entries are fetched from another peer, the source. */
 export interface RepairOptions {
   /** Whether deletions are compared too. */
   readonly isDeep: boolean
@@ -37,21 +49,30 @@ export interface RepairOptions {
    * repair always fetches them.
    */
   readonly bypassesLogs?: boolean
-  /** Whether the source has offered its entries, in which case it needs no offer in return. */
+  /**
+   * Whether the other peer started this repair by offering its entries, in which case this peer needn't offer its own
+   * in return.
+   */
   readonly isOffered?: boolean
-  /** Whether the source is leaving, and is waiting for this peer to confirm that it has its entries. */
+  /** Whether the other peer is leaving, and is waiting for this peer to confirm that it has received the entries. */
   readonly isHandoff?: boolean
-  /** The source, if it is leaving and has offered its writer IDs. A repair that started earlier can't claim them. */
+  /**
+   * The other peer, if it is leaving and has offered its counter writer IDs. Only a repair that started after that
+   * offer can claim them.
+   */
   readonly offeredIdsFrom?: Member | undefined
-  /** A writer ID request that the source has responded to. The ID can be used once this repair has finished. */
+  /**
+   * The request for a counter writer ID that the other peer has responded to. The ID can be used once this repair has
+   * finished.
+   */
   readonly idRequest?: IdRequest | undefined
 }
 
-/** A repair that has delivered everything its source had at `requestedAt`. */
+/** A table repair that has delivered everything the other peer had at `requestedAt`. */
 export interface FinishedRepair {
   readonly options: RepairOptions
   readonly requestedAt: number
-  /** The source's checksums, if they differed. */
+  /** The other peer's table checksums, if they differed from the local ones. */
   readonly checksums: TableChecksums | undefined
 }
 
@@ -64,7 +85,10 @@ interface Repair {
   entries: EntryReader
   /** The buckets that remain for later rounds. */
   rest: BucketSet | undefined
-  /** Whether the local tables were empty when the repair started, in which case no fingerprints are worth listing. */
+  /**
+   * Whether the local tables were empty when the repair started, in which case its requests don't list the entries that
+   * this peer already has.
+   */
   readonly wasEmpty: boolean
   readonly window: PullWindow
   /**
@@ -75,9 +99,12 @@ interface Repair {
   bytes: number
   partCount: number
   activeAt: number
-  /** The bytes of the broadcasts that have arrived from the source since the request or its latest response. */
+  /** The size of the broadcasts that have arrived from the other peer since the request or the latest response. */
   broadcastBytes: number
-  /** Whether the request is still being built. The source can't respond yet, so the timeout doesn't apply. */
+  /**
+   * Whether the request, which lists the local entries, is still being built. The other peer can't respond yet, so the
+   * timeout doesn't apply.
+   */
   isListing?: boolean
 }
 
@@ -86,7 +113,7 @@ export interface TableRepairReceiverDeps {
   readonly store: TableStore
   readonly outbox: Outbox
   readonly isSigned: boolean
-  /** Whether legacy mode is off and the source supports the `pulls` extension. */
+  /** Whether legacy mode is off and the peer named `source` supports the `pulls` extension. */
   allowsPulls(source: string): boolean
   /** Called when entries arrive. */
   onProgress(count: number, now: number): void
@@ -94,14 +121,18 @@ export interface TableRepairReceiverDeps {
 }
 
 /**
- * The receiver's side of table repair. It uses one source at a time, since a second would send the same entries.
+ * Fetches missing table entries from other peers, which are called sources. It uses one source at a time, since a
+ * second would send the same entries.
  */
 export class TableRepairReceiver {
-  /** The sources that have neither sent entries nor reported a matching checksum since they were asked. */
+  /** The peers that were asked for table entries, and have neither sent any nor reported a matching checksum since. */
   readonly silentSources = new Set<string>()
   readonly #deps: TableRepairReceiverDeps
   readonly #queuedRepairs = new Map<string, RepairOptions>()
-  /** The extended timeouts of sources whose latest repair was abandoned. See `onSourceLost` for how long each lasts. */
+  /**
+   * By peer name, the doubled response timeout for each peer whose latest table repair timed out. `onSourceLost`
+   * explains when an entry is removed.
+   */
   readonly #extendedTimeouts = new Map<string, number>()
   #currentRepair: Repair | undefined
   #nextRepairNumber: number
@@ -117,7 +148,7 @@ export class TableRepairReceiver {
     return this.#currentRepair !== undefined || this.#queuedRepairs.size > 0
   }
 
-  /** Whether a repair that started with empty tables is in flight. */
+  /** Whether a repair is in flight that started when the local tables were empty. */
   get isFirstCopy(): boolean {
     return this.#currentRepair?.wasEmpty === true
   }
@@ -133,8 +164,9 @@ export class TableRepairReceiver {
   }
 
   /**
-   * Whether this source's connection is busy with the repair in flight. False after a timeout, because the connection
-   * may be broken, and while the repair is queued behind a backlog of broadcasts, which a new connection would skip.
+   * Whether the connection to `source` is busy with the repair in flight, and should be kept open. Returns false after
+   * a timeout, because the connection may be broken. Also returns false while the repair is queued behind broadcasts,
+   * which a new connection would skip.
    */
   isAwaitingResponse(source: string): boolean {
     const repair = this.#currentRepair
@@ -150,7 +182,7 @@ export class TableRepairReceiver {
     if (this.#currentRepair?.source === peer) this.#currentRepair.broadcastBytes += bytes
   }
 
-  /** Whether the repair in flight is from this source, and already covers a request with these options. */
+  /** Whether the repair in flight is from `source`, and makes another one with these options unnecessary. */
   isCovered(source: string, { isDeep, isHandoff = false }: RepairOptions): boolean {
     const options = this.#currentRepair?.source === source ? this.#currentRepair.options : undefined
     return options !== undefined && (options.isDeep || !isDeep) && (options.isHandoff === true || !isHandoff)
@@ -170,8 +202,9 @@ export class TableRepairReceiver {
   }
 
   /**
-   * Called when a source has stopped or its connection has closed. A timeout closes the connection to a source that has
-   * left, so that source keeps its extended timeout for the next attempt of its handoff.
+   * Cancels any repair from a peer that has stopped or whose connection has closed. A peer that has left keeps its
+   * extended timeout for the next attempt at its handoff, because a timeout is what closes the connection to such a
+   * peer.
    */
   onSourceLost(source: string, { hasLeft }: { hasLeft: boolean }): void {
     if (hasLeft) dropOldest(this.#extendedTimeouts, maxSilentSources)
@@ -207,8 +240,8 @@ export class TableRepairReceiver {
       activeAt: now,
       broadcastBytes: 0,
       window,
-      // Use one round if the source is leaving and has no time for more, or if an earlier release would delay its logs
-      // for each round.
+      // Request everything in one round if the other peer is leaving and has no time for more, or if each round would
+      // delay the logs that an earlier release is pushing.
       roundBuckets: options.isHandoff === true || !this.#deps.allowsPulls(source) ? bucketCount : firstRoundBuckets,
       wasEmpty: store.isEmpty,
       ...this.#createRound(source),
@@ -234,7 +267,7 @@ export class TableRepairReceiver {
     }
   }
 
-  /** Handles a response from a source. */
+  /** Handles a response to the repair in flight. */
   receive(source: Header, step: number, number: number, reader: Reader, now: number): void {
     const repair = this.#currentRepair
     if (repair?.source !== source.name || repair.number !== number || repair.isListing === true) return
@@ -276,7 +309,10 @@ export class TableRepairReceiver {
     this.#deps.onFinished(source, { options, requestedAt, checksums: entries.checksums }, now)
   }
 
-  /** Sends the fingerprints of the local entries, for as many of these buckets as fit in one request. */
+  /**
+   * Requests the entries in as many of these buckets as fit in one round. The request lists the hashes (fingerprints)
+   * of the local entries, so that those aren't sent.
+   */
   #requestBuckets(repair: Repair, wanted: BucketSet): void {
     const { store } = this.#deps
     let rows = 0
@@ -319,15 +355,17 @@ export class TableRepairReceiver {
 
 function chooseScope({ options, wasEmpty, rest }: Repair, buckets: BucketSet): number {
   if (!options.isDeep && options.bypassesLogs !== true) return Scope.outsideLogs
-  // An empty receiver requests a subset of the buckets only if the source supports the `pulls` extension.
+  // `Scope.all` needs the `pulls` extension. That is safe here, because an empty receiver uses several rounds only if
+  // the other peer supports it.
   const isFirstOfSeveral = wasEmpty && rest !== undefined && buckets.has(0)
   return isFirstOfSeveral ? Scope.all : Scope.buckets
 }
 
-/** The number of buckets for the next round. */
+/** Returns how many buckets to request in the next round, based on the throughput of the last one. */
 function getNextRoundBuckets({ window, roundBuckets, bytes, partCount }: Repair, now: number): number {
   window.close(now)
-  // The source scans all its rows in every round. Mostly empty parts indicate a long scan, not a slow link.
+  // The sender scans all its rows in every round. If the parts were mostly empty, the time went into that scan rather
+  // than a slow link, so treat them as full.
   const fullBytes = partCount * thresholds.transferBatchBytes
   const nextBytes = Math.max(window.open(now), 2 * bytes < fullBytes ? fullBytes : 0)
   return nextBytes >= maxRoundBytes ? bucketCount : Math.ceil((roundBuckets * nextBytes) / bytes)

@@ -16,11 +16,14 @@ import type { TableStore } from './store.js'
 import { EntryWriter, type RowPredicate } from './stream.js'
 import { bucketCount, BucketSet } from './checksums.js'
 
-/** The maximum accepted size of a fingerprint list. */
+/** The maximum accepted size of a repair request, which lists the hashes (fingerprints) of the requester's entries. */
 const maxFingerprintListBytes = 16 << 20
 /** A repair that makes no progress for this long is assumed to have lost its receiver. */
 const repairIdleTimeoutMs = 30_000
-/** Scanning this many rows, or sending this many bytes, is one step of a slice. */
+/**
+ * Repairs run in slices with a limited number of steps. Scanning `rowsPerStep` rows, or sending `bytesPerStep` bytes,
+ * is one step.
+ */
 const rowsPerStep = 8
 const bytesPerStep = 128
 
@@ -29,7 +32,7 @@ interface Repair {
   readonly number: number
   readonly request: RepairBatchReceiver
   readonly sender: RepairBatchSender
-  /** Set once the request has been read. */
+  /** Encodes the entries to send. Set once the request has been read. */
   entries: EntryWriter | undefined
   backlogBytes: number
   activeAt: number
@@ -37,15 +40,18 @@ interface Repair {
   isScheduled: boolean
 }
 
-/** The source's side of table repair. Sends peers the entries they are missing, as fast as each connection drains. */
+/** The sending side of table repair. Sends peers the entries they are missing, as fast as each connection drains. */
 export class TableRepairSource {
   readonly #store: TableStore
   readonly #outbox: Outbox
   readonly #isInLog: RowPredicate
-  /** Keyed by the receiver's name. Limited to `maxTransfers`. */
+  /** The active repairs, by the receiver's name. Limited to `maxTransfers`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
-  /** Separate from the store's slices, where a receiver would time out while waiting behind a large removal. */
+  /**
+   * The task queue for repairs. It is separate from the store's, where a repair could wait behind a large removal until
+   * its receiver timed out.
+   */
   readonly #slices = new Slices()
   #now = 0
 
@@ -121,7 +127,7 @@ export class TableRepairSource {
     this.#schedule(repair)
   }
 
-  /** Sends more if the connection's backlog allows it. */
+  /** Continues the repair for a peer if the connection's backlog allows it. */
   pump(peer: string, backlogBytes: number, now: number): void {
     const repair = this.#repairs.get(peer)
     if (repair?.entries === undefined) return
@@ -131,7 +137,7 @@ export class TableRepairSource {
     this.#schedule(repair)
   }
 
-  /** Each part is sent in a separate task, so that the receivers take turns. */
+  /** Schedules each part as a separate task, so that repairs for different peers are interleaved. */
   #schedule(repair: Repair): void {
     if (repair.isScheduled || !this.#canSend(repair)) return
     repair.isScheduled = true
@@ -154,7 +160,8 @@ export class TableRepairSource {
       repair.backlogBytes += bytes
       repair.activeAt = this.#now
       if (sender.isIdle && entries.isDone) this.stop(repair.peer)
-      // A batch contains its entries' remaining TTLs, so it is encoded and sent without yielding. Count its steps now.
+      // A batch contains its entries' remaining TTLs, so it was encoded and sent without yielding. Yield for all of
+      // that work now.
       for (let steps = rows / rowsPerStep + bytes / bytesPerStep; steps >= 1; steps--) yield
     }
     repair.isScheduled = false

@@ -5,8 +5,8 @@ import { RowTimers } from '../state/row-timers.js'
 import { ValueHeap } from '../state/value-heap.js'
 
 /**
- * The index of each cell within a row: its key's hash, its write's fingerprint, and `kind` (4 times its author's
- * number, plus its state). `count` is the number of cells per row.
+ * The layout of a table row's cells: the hash of its key, the hash of its write (`fingerprint`), and `kind`, which is
+ * `4 * author number + state`. `count` is the number of cells per row.
  */
 export const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
 

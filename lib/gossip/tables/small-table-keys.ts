@@ -176,7 +176,7 @@ let encodedKey = ''
 let encodedEnd = 0
 let encodedHash = hashOf(encodedKeyBuffer, 0, 0)
 
-/** Encodes a key into `encoded`, and returns its length in bytes. */
+/** Encodes a key into `encodedKeyBuffer`, and returns its length in bytes. */
 function encodeKey(key: string): number {
   if (key === encodedKey) return encodedEnd
   encodedKey = key

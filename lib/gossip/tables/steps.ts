@@ -3,19 +3,23 @@ import { Message } from '../wire/message.js'
 import type { Outbox } from '../replication/outbox.js'
 
 /**
- * The steps of a table repair, as numbered on the wire. The receiver initiates, and each step has the repair's number.
+ * The messages (steps) of a table repair, as numbered on the wire. The peer that is missing entries initiates, and each
+ * message carries the repair's number.
  *
- *     receiver                       source
- *       groups   ──────────────▶     the checksums of the 64 groups
- *                ◀──────────────     buckets   the bucket checksums of the groups that differ
- *       held     ──────────────▶     the buckets that differ, and the receiver's fingerprints in them
- *                ◀──────────────     entries   all other entries in those buckets; or `busy`
+ * ```text
+ * receiver                       source
+ *   groups   ──────────────▶     the checksums of the 64 groups
+ *            ◀──────────────     buckets   the bucket checksums of the groups that differ
+ *   held     ──────────────▶     the buckets that differ, and the hashes of the receiver's entries in them
+ *            ◀──────────────     entries   all other entries in those buckets; or `busy`
+ * ```
  *
- * Unless `held` requests them, the source skips entries that a log will still deliver, since logs preserve write order.
+ * Unless the `held` message requests them, the source skips entries that a log will still deliver, since logs preserve
+ * write order.
  *
- * An empty receiver starts with `held`. A peer that may have entries that another is missing sends it an `offer` with
- * its checksum. If the sender is leaving, it then waits for `holds`. The remaining steps pass writer IDs between
- * peers; see `id-handoff.ts`.
+ * A receiver with empty tables starts with `held`. A peer that may have entries that another is missing sends it an
+ * `offer` message with its checksum. If the sender is leaving, it then waits for a `holds` message as confirmation. The
+ * remaining messages pass counter writer IDs between peers; see `id-handoff.ts`.
  */
 export const Step = {
   groups: 1,
@@ -34,17 +38,20 @@ export const Step = {
 export type Step = (typeof Step)[keyof typeof Step]
 
 /**
- * Which entries the `held` step requests. `outsideLogs` skips entries that a log will still deliver, and `buckets`
- * includes them. `all` (`pulls` extension) also indicates that the receiver is empty, so tables that fit in
- * `firstRoundBytes` are sent whole.
+ * Which entries a repair request (the `held` message) asks for. `outsideLogs` skips entries that a log will still
+ * deliver, and `buckets` includes them. `all`, which requires the `pulls` extension, also says that the requester's
+ * tables are empty, so tables that fit in `firstRoundBytes` are sent whole.
  */
 export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstRoundBytes = 64 << 10
 
-/** The maximum size of a part. It is below the lowest `maxFrameBytes`, and frames of this size stay in order. */
+/**
+ * The maximum size of one part of a table repair batch. It is below the lowest allowed `maxFrameBytes`, and frames of
+ * this size stay in order.
+ */
 export const maxPartBytes = 60 << 10
 
-/** Starts a message. Take its bytes from the writer before starting the next one. */
+/** Starts a table repair message. Take its bytes from the writer before starting the next one. */
 export function startRepairMessage(outbox: Outbox, step: Step, number: number): Writer {
   const writer = outbox.startMessage(Message.table)
   writer.u8(step)
@@ -52,7 +59,7 @@ export function startRepairMessage(outbox: Outbox, step: Step, number: number): 
   return writer
 }
 
-/** Sends batches of any size in numbered parts. */
+/** Sends table repair batches of any size, split into numbered parts. */
 export class RepairBatchSender {
   readonly #outbox: Outbox
   readonly #to: string
@@ -90,7 +97,7 @@ export class RepairBatchSender {
   }
 }
 
-/** Reassembles parts into batches. */
+/** Reassembles the parts of a table repair into batches. */
 export class RepairBatchReceiver {
   readonly #maxBytes: number
   #nextPartNumber = 0

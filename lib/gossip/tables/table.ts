@@ -21,8 +21,8 @@ import { compareWrites, type ComparableWrite, type RecordRange } from './winner.
 const defaultDeletionMs = 24 * 3_600_000
 
 /**
- * An entry's state. `expired` is the deletion left by an expired value, if no older value is known that would have
- * outlasted it.
+ * The state of a table entry. `expired` is a deletion that was left by an expired value. If that value had replaced one
+ * that would have lasted longer, it leaves `deleted` instead.
  */
 export const State = { value: 0, deleted: 1, expired: 2 } as const
 
@@ -37,7 +37,7 @@ export interface Write {
   start: number
   end: number
   author: Author
-  /** The rest of the write's proof, after the author's credential. */
+  /** The proof that the author made this write, excluding the author's `credential`. */
   proof: Uint8Array | undefined
   /** When the value expires or the deletion is forgotten. Infinity means never. */
   deadline: number
@@ -73,9 +73,9 @@ export interface TableDeps {
  * One shared table: a map or a counter. It keeps the winning write (`winner.ts`) for each key, even if the writer is
  * gone. Local writes, log records and repaired entries are all merged the same way, and their order doesn't matter.
  *
- * A small table stores its rows in a pool (`small-table-keys.ts`), while a large one has its own columns. Any row can
- * be renumbered when a key is added or removed, or when a slice runs. Iterators from `rows` stay valid when that
- * happens.
+ * A small table stores its rows in a shared pool (`small-table-keys.ts`), while a large one has its own columns. Any
+ * row can be renumbered when a key is added or removed, or by a background compaction. Iterators from `rows` stay valid
+ * when that happens.
  */
 export class Table implements TimerOwner {
   /** The prefix of the table's keys in a log: a NUL, a letter for its kind, its name, a NUL. */
@@ -93,12 +93,15 @@ export class Table implements TimerOwner {
   deletionMs = defaultDeletionMs
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
-  /** The highest timestamp of any forgotten deletion. Later writes must have a higher one. */
+  /** The highest timestamp of any deletion that the table no longer remembers. Later writes must have a higher one. */
   timestampFloor = 0
   /** No deletion expires before this time. */
   sweepAt = Infinity
   changesUntilCheck = 0
-  /** The next `sweepAt`: the earliest deadline of the deletions that the latest sweep kept or that were added since. */
+  /**
+   * The value that `sweepAt` gets when the current sweep ends: the earliest deadline among the deletions that the sweep
+   * has kept, or that were added since it started.
+   */
   #nextSweepAt = Infinity
   readonly #deps: TableDeps
   readonly #seed: number
@@ -283,7 +286,7 @@ export class Table implements TimerOwner {
     return isExpiry ? State.expired : State.deleted
   }
 
-  /** The deletion that replaces an expired value, so that an older value can't reappear. */
+  /** Returns the deletion that replaces an expired value, so that an older value can't reappear. */
   #toExpiryDeletion(write: Write): Write {
     const source = createExpiryDeletion(write.source, write.start)
     const isExpiry = (readFlags(write.source, write.start) & RecordFlag.keepsTombstone) === 0
@@ -292,14 +295,15 @@ export class Table implements TimerOwner {
   }
 
   #replaceRow(row: number, write: Write): void {
-    // The author is retained first. Releasing its only entry would free its number, and `#put` would assign another.
+    // Retain the author first. If this row is its only entry, releasing the row would free the author's number, and
+    // `#storeInRow` would assign another.
     const author = this.#deps.authors.retain(write.author)
     this.#releaseRow(row)
     this.#storeInRow(row, write, this.keyHashAt(row))
     this.#deps.authors.release(author)
   }
 
-  /** Fills an empty row. */
+  /** Stores a write in an empty row, and updates the checksums, sizes and timers. */
   #storeInRow(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
     const { authors, expiry, isSigned, checksums, bytes } = this.#deps
@@ -381,7 +385,8 @@ export class Table implements TimerOwner {
       if (isRemoved || shouldYieldAfterRow(row)) yield
     }
     this.sweepAt = this.#nextSweepAt
-    // Queue the shrink behind the index compaction, which is waiting for a slice and must run first.
+    // Queue the move back to the shared pool behind the index compaction, which is already scheduled and must run
+    // first.
     if (this.#shouldShrink && !this.isEmpty) this.#deps.expiry.slices.append(() => this.#shrink())
   }
 
@@ -392,7 +397,7 @@ export class Table implements TimerOwner {
     checkAfterChange(this)
   }
 
-  // ---- small and large forms
+  // ---- moving between the shared pool and dedicated columns
 
   /** Moves a small table from an old pool to the current one. */
   moveToCurrentPool(): void {
@@ -403,12 +408,18 @@ export class Table implements TimerOwner {
     if (this.#shouldShrink && !(this.index as KeyIndex).isCompacting) this.#relocateRows(this.index.size)
   }
 
-  /** Whether the table should return to the small form. The margin keeps it from switching forms on every sweep. */
+  /**
+   * Whether the table has become small enough to move back to the shared pool. The margin keeps it from moving back and
+   * forth on every sweep.
+   */
   get #shouldShrink(): boolean {
     return this.index instanceof KeyIndex && this.index.size <= (3 / 4) * thresholds.maxSmallTableKeys
   }
 
-  /** Moves all rows to a new pool range with room for `capacity` keys, or to the large form if that is Infinity. */
+  /**
+   * Moves all rows to a new range of the shared pool with room for `capacity` keys. If `capacity` is Infinity, the
+   * table gets its own columns and index instead.
+   */
   #relocateRows(capacity: number): void {
     const { pool, isSigned, hashSeed, expiry } = this.#deps
     const isSmall = capacity !== Infinity

@@ -2,15 +2,18 @@ import type { Random } from '../../common/pure/random.js'
 import type { Member } from '../membership/member.js'
 import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
 
-/** The maximum number of spare IDs in a peer, and of IDs in a message. Any additional ones are discarded. */
+/**
+ * The maximum number of unused writer IDs that a peer holds, and of IDs in a message. Any additional ones are
+ * discarded.
+ */
 export const maxSpareIds = 1_024
 /** An ID consists of two 32-bit numbers in base 36. */
 const maxIdBytes = 14
 const idPattern = /^[0-9a-z]{2,}$/
 
 /**
- * A joining peer's request for an ID. `id` is set when the ID arrives, but it can't be used until the holder's tables
- * have been fetched.
+ * A joining peer's request for a counter writer ID. `id` is set when the ID arrives, but can't be used until the tables
+ * of its previous `holder` have been fetched.
  */
 export interface IdRequest {
   readonly holder: Member
@@ -21,18 +24,22 @@ export interface IdRequest {
  * The writer IDs that this process holds. A counter's shares are keyed by writer ID, so two holders of one ID would
  * overwrite each other's increments. Only the `counterHandoff` option moves IDs between processes; see `id-handoff.ts`.
  *
- * The local tables have the latest shares of every ID here. Both are retained when the peer stops.
+ * The local tables always have the latest shares for every ID in this object. Both the IDs and the tables are retained
+ * when the peer stops.
  */
 export class WriterIds {
   /** Whether this process has created an ID before it had joined. */
   hasCreatedBeforeJoin = false
   readonly #random: Random
   #currentId: string | undefined
-  /** The ID that this process has created, until it is retired. It is reused after `stop()` and `start()`. */
+  /**
+   * The ID that this process generated, until `retire` turns it into a spare. It is reused after `stop()` and
+   * `start()`.
+   */
   #createdId: string | undefined
   /**
-   * The spare IDs. The most recent is used first, so that rarely used counters have shares under as few IDs as
-   * possible.
+   * The unused (spare) IDs. The most recently added one is used first, so that rarely used counters have shares under
+   * as few IDs as possible.
    */
   readonly #spareIds: string[] = []
   #hasJoined = false
@@ -41,7 +48,7 @@ export class WriterIds {
     this.#random = random
   }
 
-  /** Returns the ID for an increment, and chooses it on first use. */
+  /** Returns the writer ID to use for a counter increment, and chooses it on first use. */
   getOrAssignId(): string {
     return (this.#currentId ??= (this.#hasJoined ? this.#spareIds.pop() : undefined) ?? this.#create())
   }
@@ -61,14 +68,17 @@ export class WriterIds {
     return this.#spareIds.length
   }
 
-  /** Whether the peer would have to create an ID, or keep one that it created before joining. */
+  /**
+   * Whether the peer should request an ID from another peer, because without one it would have to generate one, or keep
+   * one that it generated before joining.
+   */
   get needsId(): boolean {
     return this.spareCount === 0 && (!this.#hasJoined || this.#currentId === undefined)
   }
 
   /**
-   * Switches to a spare ID, if there is one. Before the join, the peer may not know that the ID's shares have been
-   * deleted, and an increment would bring them back.
+   * Called when the peer has joined. Switches to a spare ID, if there is one. A spare isn't used earlier, because the
+   * peer may not know yet that the ID's shares have been deleted, and an increment would bring them back.
    */
   onJoined(): void {
     if (!this.#hasJoined) this.#currentId = this.#spareIds.pop() ?? this.#currentId
@@ -76,9 +86,11 @@ export class WriterIds {
   }
 
   /**
-   * Turns the current ID into a spare, so that its shares no longer change, even if the application restarts the peer
-   * and increments a counter. An ID from before the join stays here: it has few shares, and its next holder would add
-   * one to every counter.
+   * Turns the current ID into a spare that can be handed off. Its shares then no longer change, even if the application
+   * restarts the peer and increments a counter.
+   *
+   * An ID that was generated before the join isn't handed off. It has shares in only a few counters, and its next
+   * holder would add a share to every counter.
    */
   retire(): void {
     const retired = this.#hasJoined ? this.#currentId : undefined

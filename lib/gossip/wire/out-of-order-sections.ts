@@ -8,7 +8,10 @@ export interface BufferedSection {
   readonly bytes: Uint8Array
 }
 
-/** Buffers sections that arrived before earlier entries of their log. Bounded by `maxParked` and `maxParkedBytes`. */
+/**
+ * Buffers sections that arrived before earlier entries of their log. Bounded by `maxParkedSections` and
+ * `maxParkedBytes`.
+ */
 export class OutOfOrderSections {
   #sections: BufferedSection[] = []
   #bytes = 0

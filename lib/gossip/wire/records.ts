@@ -30,8 +30,8 @@ export const endOfRecords = 0xff
 const openingRecordBytes = 3 + capabilitiesKey.length + 8 + 1
 
 /**
- * The opening of a log, meaning the entries that every log starts with: the metadata and the announced capabilities.
- * Most logs have no others.
+ * The entries that every log starts with, called its opening: the metadata and the announced capabilities. Most logs
+ * have no others.
  */
 export interface LogOpening {
   readonly metadata: Uint8Array
@@ -65,7 +65,8 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
 export function getOmissionForReceiver(entry: Entry, receiver: EntryLimits): Omission | undefined {
   const { keyPage, keyStart, keyEnd } = entry
   const keyBytesAtMost = keyPage === undefined ? 3 * entry.key.length : keyEnd - keyStart
-  // Both sizes are upper bounds, because `entry.length` includes the proof, which doesn't count toward the limit.
+  // Fast path for an entry that clearly fits. Both sizes are upper bounds: for example, `entry.length` includes the
+  // proof, which doesn't count toward the limit.
   if (entry.length <= receiver.maxValueBytes && keyBytesAtMost <= receiver.maxKeyBytes) return undefined
   if (keyPage !== undefined) entry.key = decodeText(keyPage, keyStart, keyEnd)
   if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isInitialEntryKey(entry.key))) return undefined
@@ -75,7 +76,7 @@ export function getOmissionForReceiver(entry: Entry, receiver: EntryLimits): Omi
   )
 }
 
-/** Writes the placeholder for an entry that the receiver would omit. Placeholders have no proof. */
+/** Writes the placeholder for an entry that exceeds the receiver's size limits. Placeholders have no proof. */
 export function writeOmission(writer: Writer, entry: Entry, omission: Omission, previous: number, now: number): void {
   const { key, valueBytes, head, deadline } = omission
   const kind = entry.kind === Kind.event ? omittedEvent : omittedSet
@@ -105,7 +106,7 @@ export interface ReceivedRecord {
   /** The offset and length of the value in the message. */
   readonly start: number
   readonly length: number
-  /** Whether this is a placeholder, which contains only the first bytes of the value. */
+  /** Whether this is the placeholder for an oversized entry, which contains only the first bytes of the value. */
   readonly isOmitted: boolean
   /** Size of the whole value. */
   readonly valueBytes: number
@@ -173,14 +174,14 @@ export function skipRecords(
 }
 
 /**
- * Which entries a sender may omit: none, those that exceed this peer's limits, or also those that the sender itself is
- * missing.
+ * Which entries a sender may replace with placeholders: none, those that exceed this peer's size limits, or also those
+ * whose values the sender itself doesn't have.
  */
 export type AllowedOmissions = 'none' | 'oversized' | 'any'
 
 /**
- * Returns why this peer must omit a record, or undefined if it can store it. Throws {@link Malformed} if the sender
- * omitted a value that it wasn't allowed to.
+ * Returns why this peer can't store a record's value (usually the size limit that it exceeds), or undefined if it can.
+ * Throws {@link Malformed} if the record is a placeholder that the sender wasn't allowed to use.
  */
 export function getOmissionCause(
   record: ReceivedRecord,
@@ -197,8 +198,8 @@ export function getOmissionCause(
 }
 
 /**
- * Whether an entry must never be omitted. This applies to the metadata, the capabilities, and membership messages
- * (which have an empty key).
+ * Whether an entry must always be sent and stored in full, rather than replaced with a placeholder. This applies to the
+ * metadata, the capabilities, and membership messages (which have an empty key).
  */
 function isEssential(kind: Kind, key: string): boolean {
   return kind !== Kind.event && isInitialEntryKey(key)
@@ -211,7 +212,7 @@ export function isInitialEntryKey(key: string): boolean {
   return key.length <= capabilitiesKey.length && (key === '' || key === capabilitiesKey)
 }
 
-/** Maximum value size of an entry that must never be omitted, in bytes. */
+/** Returns the maximum value size, in bytes, of the metadata, the capabilities and membership messages. */
 function maxEssentialBytes({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
   return Math.max(maxValueBytes, maxProtocolValueBytes)
 }
@@ -309,7 +310,7 @@ export function startsWithMetadata(
   if (at + 3 > end || source[at] !== Kind.set || source[at + 1] !== 1 || source[at + 2] !== 0) return false
   reader.skip(3)
   const start = reader.skip(reader.length(maxEssentialBytes(limits)))
-  // `readOpening` applies the metadata only together with the capabilities.
+  // Validate the capabilities record too, because `readOpening` applies the metadata only together with it.
   if (proofs === undefined) readCapabilitiesRecord(reader)
   else {
     const value = source.subarray(start, reader.at)

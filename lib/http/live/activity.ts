@@ -5,12 +5,18 @@ import { activityKinds, type ActivityEntry, type ActivityKind, type ActivityQuer
 
 const maxNameLength = 300
 const maxPreviewLength = 300
-/** Maximum number of entries sent per tick. If there are more, the client only gets the latest. */
+/**
+ * Maximum number of activity entries sent to a client per feed update (tick). If there are more, only the newest are
+ * sent.
+ */
 const maxEntriesPerTick = 200
 
 type Listener = (entry: ActivityEntry) => void
 
-/** A stream of all activity that a peer sees. It only subscribes to the peer's events while it has listeners. */
+/**
+ * A stream of the events, key changes and membership changes that a peer sees. It only subscribes to the peer while it
+ * has listeners.
+ */
 export class ActivityStream {
   readonly #port: PeerPort
   readonly #listeners = new Set<Listener>()
@@ -34,10 +40,14 @@ export class ActivityStream {
     }
   }
 
-  /** Publishes new membership messages, which the peer doesn't emit as events. */
+  /**
+   * Publishes new suspicions, declarations of death and refutations. They must be passed in, because the peer doesn't
+   * emit them as events.
+   */
   publishMembership(messages: readonly MembershipMessage[]): void {
     for (const { by, about, verdict, at } of messages) {
-      // Skip messages that predate the first listener. A joining peer also receives older suspicions.
+      // Skip messages that were sent before the first listener was added, such as the old suspicions that a peer
+      // receives when it joins.
       if (this.#port.clock.wall() - at > this.#port.clock.now() - this.#startedAt) continue
       this.#publish('rumour', about, verdict, () => by)
     }
@@ -85,7 +95,10 @@ export class ActivityStream {
   }
 }
 
-/** An activity entry that formats its text on demand, because in a busy cluster most entries match no filter. */
+/**
+ * An activity entry that only formats its `text` when it is read. In a busy cluster, most entries match no client's
+ * filter and are never formatted.
+ */
 class LazyActivityEntry implements ActivityEntry {
   readonly id: number
   readonly at: number

@@ -14,11 +14,11 @@ import type {
 } from './protocol.js'
 import { ActivityFilter, type ActivityStream } from './activity.js'
 
-/** Timeout for receiving `hello`. */
+/** How long a client has to send its `hello` message after connecting. */
 const helloTimeoutMs = 10_000
 /** Maximum size of a client's send buffer. Above this, nothing more is sent until the client catches up. */
 const maxBacklogBytes = 1 << 20
-/** How long a client's backlog can stay over the limit before the connection is closed. */
+/** How long a client's send buffer can stay above `maxBacklogBytes` before the connection is closed. */
 const slowClientTimeoutMs = 30_000
 const maxMessagesPerSecond = 50
 /** Maximum length of the text in a search or filter. */
@@ -29,11 +29,11 @@ export interface LiveClientDeps {
   readonly port: PeerPort
   readonly activity: ActivityStream
   /**
-   * Returns whether the client has write access, based on the token in `hello` or, without one, on its HTTP request.
-   * Throws if the client doesn't have read access either.
+   * Returns whether the client has write access, based on the token in its `hello` message or, if there is none, on the
+   * headers of its upgrade request. Throws if the client doesn't even have read access.
    */
   readonly authorize: (token: string | undefined) => boolean
-  /** Called after a valid `hello`. */
+  /** Called when the client has sent a valid `hello` message. */
   readonly onReady: () => void
   readonly onClose: (client: LiveClient) => void
 }
@@ -78,7 +78,7 @@ export class LiveClient {
     })
   }
 
-  /** Whether the client has sent a valid `hello` and is connected. */
+  /** Whether the client has sent a valid `hello` message and is still connected. */
   get isOpen(): boolean {
     return this.#isOpen
   }
@@ -88,7 +88,7 @@ export class LiveClient {
     if (this.#search) yield* this.#search.recordChanges(changes)
   }
 
-  /** Restarts the search. Called when there were more changes than the feed could track. */
+  /** Restarts the client's key search. Called when more keys have changed than the feed can track. */
   restartSearch(): void {
     this.#search?.restart()
   }
@@ -134,7 +134,9 @@ export class LiveClient {
     return true
   }
 
-  /** Closes the connection. If the client's backlog is over the limit, the socket is terminated without flushing it. */
+  /**
+   * Closes the connection. If the send buffer exceeds `maxBacklogBytes`, the socket is terminated without flushing it.
+   */
   end(code: number, reason: string): void {
     this.#isOpen = false
     this.#hasEnded = true
@@ -207,7 +209,7 @@ function parseMessage(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Validates the `want` field of a message. Returns undefined if it is invalid. */
+/** Validates the subscription in a message's `want` field. Returns undefined if it is invalid. */
 function parseSubscription(value: unknown): LiveSubscription | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { keys, stream } = value as Partial<Record<string, unknown>>

@@ -22,12 +22,17 @@ import { LiveTables } from './tables.js'
 
 const log = createDebug('telepathine:http')
 
-/** Maximum number of connected clients. Each can have the backlog that {@link LiveClient} allows. */
+/**
+ * Maximum number of connected clients. This bounds memory use, because each {@link LiveClient} has its own send buffer.
+ */
 const maxClients = 64
 /** Maximum size of a message from a client, in bytes. */
 const maxClientMessageBytes = 8_192
 const pingIntervalMs = 15_000
-/** Maximum number of changed keys tracked between ticks. If it is exceeded, all searches restart. */
+/**
+ * Maximum number of changed keys tracked between two feed updates. If more keys change, every client's key search
+ * restarts.
+ */
 const maxChangedKeys = 20_000
 
 /** The data sources of a {@link LiveFeed}. */
@@ -38,9 +43,9 @@ export interface LiveFeedDeps {
 }
 
 /**
- * The WebSocket feed at `/live`, whose messages are defined in `protocol.ts`. It reads the peer's state once per tick,
- * then updates each client in separate event loop iterations. While there are no clients, it only takes a metrics
- * sample every two seconds.
+ * The WebSocket feed at `/live`, whose messages are defined in `protocol.ts`. On each periodic update (a tick), it
+ * reads the peer's state once, then updates each client in separate event loop iterations. While there are no clients,
+ * it only takes a metrics sample every two seconds.
  */
 export class LiveFeed {
   readonly #deps: LiveFeedDeps
@@ -56,7 +61,7 @@ export class LiveFeed {
     perMessageDeflate: false,
     handleProtocols: (protocols) => (protocols.has(liveProtocol) ? liveProtocol : false),
   })
-  /** Keys changed since the last tick, by peer. Tracking stops once the total exceeds `maxChanges`. */
+  /** Keys changed since the last tick, by owner. Tracking stops once the total exceeds `maxChangedKeys`. */
   #changedKeys = new Map<string, Set<string>>()
   #changeCount = 0
   #unsubscribers: (() => void)[] = []
@@ -85,7 +90,7 @@ export class LiveFeed {
     this.#scheduleSample()
   }
 
-  /** The route for non-WebSocket requests. */
+  /** The `/live` route for plain HTTP requests, which responds with 426 Upgrade Required. */
   get routes(): Route[] {
     return [
       {
@@ -104,7 +109,7 @@ export class LiveFeed {
     ]
   }
 
-  /** Accepts a WebSocket. */
+  /** Completes a WebSocket upgrade and adds the client. Throws a 503 error if the feed is closed or full. */
   accept(request: IncomingMessage, socket: Socket, head: Buffer, guard: Guard): void {
     if (this.#isClosed || this.#clients.size >= maxClients) {
       throw new HTTPError(503, 'ERR_OVERLOAD', `at most ${maxClients} clients can use the feed`, { 'retry-after': '5' })
@@ -184,8 +189,8 @@ export class LiveFeed {
   }
 
   /**
-   * Runs a tick, one step per event loop iteration. Even the first step is deferred, because if it ran in the timer
-   * callback, the second would run in the same iteration.
+   * Runs the steps of a tick, one per event loop iteration. Even the first step is deferred, because running it in the
+   * timer callback would put the first two steps in the same iteration.
    */
   #runTick(tick: Steps): void {
     this.#cancelTick = this.#deps.port.clock.soon(() => {
@@ -262,7 +267,8 @@ export class LiveFeed {
     const { port } = this.#deps
     this.#cancelSample = port.clock.after(sampleIntervalMs, () => {
       this.#pendingSample = this.#history.sample()
-      // Record membership messages now, because the peer that reported a suspicion may be gone when a client connects.
+      // Collect membership messages even without clients, because the peer that reported a suspicion may be gone, along
+      // with its log, by the time a client connects.
       if (this.#clients.size === 0) this.#membershipUpdates.update(port.state.membershipMessages())
       this.#scheduleSample()
     })

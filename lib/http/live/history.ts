@@ -5,7 +5,10 @@ import type { PeerPort } from '../../peer/port.js'
 import { writeTimeMs } from '../../peer/hybrid-logical-clock.js'
 import { maxSamples, type Sample } from './protocol.js'
 
-/** Maximum number of propagation delays kept per sample. Additional delays overwrite earlier ones. */
+/**
+ * Maximum number of key propagation delays recorded between two metrics samples. Additional delays overwrite earlier
+ * ones.
+ */
 const maxDelaysPerSample = 1_024
 
 const trafficClasses = ['news', 'repair', 'liveness'] as const satisfies readonly TrafficClass[]
@@ -22,7 +25,10 @@ export class MetricsHistory {
   /** Up to `maxSamples` samples, oldest first. */
   readonly samples: Sample[] = []
   readonly #deps: MetricsHistoryDeps
-  /** Up to `maxDelays` propagation delays measured since the last sample, in ms. */
+  /**
+   * The time that each key received since the last sample took to arrive, in ms. Holds at most `maxDelaysPerSample`
+   * values.
+   */
   #delays: number[] = []
   #arrivalCount = 0
   /** The traffic totals as of the last sample. */
@@ -43,8 +49,8 @@ export class MetricsHistory {
   }
 
   /**
-   * Records the arrival of a value that was written at `at` (Unix time in ms). Values written before this peer
-   * discovered their owner are ignored, because they don't reflect broadcast latency.
+   * Records the propagation delay of a value that `peer` wrote at `at` (Unix time in ms). Values written before the
+   * local peer discovered `peer` are ignored, because their delay doesn't reflect broadcast latency.
    */
   recordArrival(peer: string, at: number | undefined): void {
     const { port, firstSeen } = this.#deps
@@ -56,7 +62,7 @@ export class MetricsHistory {
     else this.#delays[this.#arrivalCount % maxDelaysPerSample] = delay
   }
 
-  /** Adds the next sample and returns it. */
+  /** Takes a metrics sample, appends it to `samples` and returns it. */
   sample(): Sample {
     const { port } = this.#deps
     const now = port.clock.now()

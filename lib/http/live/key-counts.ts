@@ -2,12 +2,12 @@ import type { PeerPort } from '../../peer/port.js'
 import { scanCost } from './key-owners.js'
 
 /**
- * `tickBudget` limits how many entries are read per tick in total, and `peerBudget` limits that per peer, so that
- * counting doesn't block the event loop. Entries are weighted by {@link scanCost}.
+ * Limits on how many entries are scanned per feed update (tick), in total and for a single peer, so that counting keys
+ * doesn't block the event loop. Entries are weighted by {@link scanCost}.
  */
 const maxScanCostPerTick = 20_000
 const maxScanCostPerPeer = 15_000
-/** Minimum time between two counts of the same peer, per thousand keys that it has. */
+/** Minimum delay before a peer's keys are counted again, per thousand keys. */
 const recountMsPerThousandKeys = 100
 
 interface FinishedCount {
@@ -18,7 +18,7 @@ interface FinishedCount {
   readonly at: number
 }
 
-/** A count in progress, which can span several ticks. */
+/** A key count in progress, which can span several feed updates. */
 interface PartialCount {
   readonly incarnation: number
   readonly version: number
@@ -27,7 +27,10 @@ interface PartialCount {
   keys: number
 }
 
-/** Tracks how many keys each peer has. Counting is spread over several ticks, and is only repeated after a change. */
+/**
+ * Tracks how many keys each peer has. Counting is spread over several feed updates (ticks), and is only repeated after
+ * the peer's keys change.
+ */
 export class KeyCounts {
   readonly #port: PeerPort
   /** The last completed count for each known peer. */
@@ -40,7 +43,7 @@ export class KeyCounts {
     this.#port = port
   }
 
-  /** Resets the budget for a new tick, and removes the counts of peers that are no longer known. */
+  /** Resets the scan budget for a new tick, and removes the counts of peers that are no longer known. */
   startTick(): void {
     this.#remainingBudget = maxScanCostPerTick
     for (const peers of [this.#finishedCounts, this.#partialCounts]) {
@@ -54,8 +57,9 @@ export class KeyCounts {
   }
 
   /**
-   * Returns a peer's key count as of this log version or slightly earlier, or null if the first count hasn't finished.
-   * `bytes`, the size of the peer's keys, is needed to detect expiries, which don't change the version.
+   * Returns the number of keys that a peer has, which may be slightly out of date, or null if the first count hasn't
+   * finished. A change in `incarnation`, `version` or `bytes` triggers a recount. `bytes`, the total size of the peer's
+   * keys, is needed because an expiry doesn't change the log version.
    */
   count(peer: string, incarnation: number, version: number, bytes: number): number | null {
     const known = this.#finishedCounts.get(peer)
@@ -80,7 +84,7 @@ export class KeyCounts {
     return partial.keys
   }
 
-  /** Continues a count within the budget. Returns whether it is complete. */
+  /** Continues counting a peer's keys until this tick's scan budget runs out. Returns whether the count is complete. */
   #continueCount(partial: PartialCount): boolean {
     for (const end = Math.max(0, this.#remainingBudget - maxScanCostPerPeer); this.#remainingBudget > end;) {
       const { done, value } = partial.entries.next()

@@ -4,15 +4,15 @@ import { SharedRegistry, type CollectionSize } from '../../maps/shared.js'
 import { TopN } from './top-n.js'
 import type { SharedRow } from './protocol.js'
 
-/** The pseudo-owner whose keys are the names of the shared counters. */
+/** The owner name under which the key search lists shared counters. Each counter appears as one key. */
 const countersOwner = 'counters'
 
-/** Number of maps or presence lists examined before yielding. */
+/** Number of maps or presence lists examined before yielding to the event loop. */
 const namesPerStep = 5_000
 
 /**
- * Provides uniform access to everything that has keys: all known peers, plus shared maps, presence lists and counters
- * (see {@link SharedRow}).
+ * Provides uniform access to everything that has keys (an owner): all known peers, plus shared maps, presence lists and
+ * counters (see {@link SharedRow}).
  */
 export class KeyOwners {
   readonly #port: PeerPort
@@ -43,7 +43,9 @@ export class KeyOwners {
     ].slice(0, limit)
   }
 
-  /** Returns an owner's keys. The iterable yields undefined for each entry that it skips. */
+  /**
+   * Returns the keys of a peer or shared data structure. The iterable yields undefined for each entry that it skips.
+   */
   keys(owner: string): Iterable<string | undefined> {
     const [kind, name] = parseOwner(owner)
     const shared = this.#shared
@@ -76,7 +78,7 @@ export class KeyOwners {
   }
 }
 
-/** Sorts peers before shared data structures, and then by name. */
+/** Compares two key owners, sorting peers before shared data structures, and then by name. */
 export function compareOwners(a: string, b: string): number {
   return a === b ? 0 : Number(isSharedOwner(a)) - Number(isSharedOwner(b)) || (a < b ? -1 : 1)
 }
@@ -99,7 +101,10 @@ function* firstRowsByName(
   return first.sorted().map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
 }
 
-/** Splits an owner into its kind and name. The kind is undefined for a peer, whose name never contains a space. */
+/**
+ * Splits an owner name, such as `map settings`, into its kind and name. The kind is undefined for a peer, whose name
+ * never contains a space.
+ */
 function parseOwner(owner: string): [kind: 'map' | 'presence' | 'counter' | undefined, name: string] {
   if (owner === countersOwner) return ['counter', '']
   const space = owner.indexOf(' ')
@@ -107,7 +112,10 @@ function parseOwner(owner: string): [kind: 'map' | 'presence' | 'counter' | unde
   return kind === 'map' || kind === 'presence' ? [kind, owner.slice(space + 1)] : [undefined, owner]
 }
 
-/** Returns how much of a tick's budget it costs to read an entry. A long key costs as much as several short ones. */
+/**
+ * Returns the relative cost of scanning a key, for limiting the work per event loop iteration. The cost is 1, plus 1
+ * for every 64 characters.
+ */
 export function scanCost(key: string | undefined): number {
   return 1 + ((key?.length ?? 0) >> 6)
 }

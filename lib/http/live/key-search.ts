@@ -6,18 +6,25 @@ import { compareOwners, scanCost, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import { maxSearchRows, type KeyRow, type KeysPatch, type KeyQuery } from './protocol.js'
 
-/** Number of keys compared per event loop iteration. */
+/** Maximum work per event loop iteration, in units where comparing one short key costs 1. */
 const maxCostPerStep = 5_000
-/** Budget cost of visiting an owner. It isn't free, because an app may have many rooms, each with a presence list. */
+/**
+ * The cost of visiting a peer, map or presence list, counted against `maxCostPerStep`. It adds up, because an app may
+ * have many presence lists, such as one per room.
+ */
 const ownerCost = 8
-/** Budget cost of building a row, which involves decoding and formatting its value. */
+/**
+ * The cost of building a result row, counted against `maxCostPerStep`. It includes decoding and formatting the value.
+ */
 const rowCost = 100
-/** Number of event loop iterations spent searching per tick. A longer search continues in the next tick. */
+/**
+ * Number of event loop iterations spent searching per feed update (tick). A longer search continues in the next tick.
+ */
 const stepsPerTick = 4
 const maxChangesPerTick = 200
 /** Maximum number of changes waiting to be sent. If it is exceeded, the search restarts. */
 const maxPendingChanges = 2_000
-/** Number of ticks to wait after a change before recounting the matches. */
+/** Number of feed updates (ticks) to wait after a key changes before recounting the search matches. */
 const recountDelayTicks = 10
 /** Maximum length of a value preview. */
 const maxPreviewLength = 300
@@ -48,8 +55,8 @@ export class KeySearch {
   readonly #pendingChanges = new Map<string, Set<string>>()
   #pendingCount = 0
   /**
-   * How many more keys can be removed before the search is rerun to refill the rows. Infinity if the result was not
-   * truncated.
+   * How many more matching keys can be deleted before the search is rerun to refill the client's truncated result.
+   * Infinity if the result contains all matches.
    */
   #removalsUntilRefill = Infinity
   /** The number of matches that the search found, plus the number of keys set since then. */
@@ -122,8 +129,9 @@ export class KeySearch {
   }
 
   /**
-   * Advances the recount of matches. A client with a truncated result can't maintain the count itself, because a row
-   * that it hasn't seen before may be an existing key.
+   * Advances the recount of matching keys, and returns the new count once it is complete. A client with a truncated
+   * result can't maintain the count itself, because it can't tell whether an unfamiliar row is a new key or an update
+   * to a key that it never received.
    */
   *#continueCount(): Generator<undefined, KeysPatch | undefined> {
     if (this.#isCountStale) this.#activeRecount ??= this.#recountAfterDelay()

@@ -5,11 +5,11 @@ import type { MembershipMessage, PeerView } from '../../gossip/views.js'
 import type { MembershipUpdateRow } from './protocol.js'
 
 /**
- * A message's timestamp is recomputed on every update, so differences below this tolerance are ignored. A larger
- * difference means that the system clock was changed.
+ * A membership message's timestamp is recomputed on every update and can vary slightly, so changes below this tolerance
+ * are ignored. A larger change means that the system clock was adjusted.
  */
 const timestampToleranceMs = 2_000
-/** Maximum number of rows kept after their message has disappeared from the logs. */
+/** Maximum number of membership messages kept for display after their sender's log is gone. */
 export const maxRetainedMessages = 2_000
 
 const verdictOrder = { suspect: 0, dead: 1, alive: 2 }
@@ -26,19 +26,25 @@ interface LatestMessage {
   readonly expiresAt: number
 }
 
-/** Tracks the membership messages of the last minute. Provides them as table rows, and detects which ones are new. */
+/**
+ * Tracks the membership messages (suspicions, declarations of death and refutations) of the last minute. Provides them
+ * as table rows, and detects which ones are new.
+ */
 export class MembershipUpdates {
   /** One row per pair of observer and observed peer, with the latest message as of the last update. */
   rows: readonly MembershipUpdateRow[] = []
   readonly #deps: MembershipUpdatesDeps
   /**
-   * Messages already seen, by ID. They are remembered after their log is gone, because a forgotten peer that returns
-   * delivers them again.
+   * The messages already seen, by ID. An ID is remembered even after the sender's log is removed, because a forgotten
+   * peer that rejoins delivers the same messages again.
    */
   readonly #seenMessages = new Map<string, { at: number; lastSeenAt: number }>()
-  /** The messages that were in the logs at the last update, by row key. */
+  /** The messages that were in the peers' logs at the last update, by row key. */
   #messagesInLogs = new Map<string, LatestMessage>()
-  /** Messages that have outlived their log, because their sender has restarted or was forgotten. */
+  /**
+   * Messages that are kept for display although their sender's log is gone, because the sender restarted or was
+   * forgotten.
+   */
   readonly #retainedMessages = new Map<string, LatestMessage>()
 
   constructor(deps: MembershipUpdatesDeps) {
@@ -70,7 +76,8 @@ export class MembershipUpdates {
     ]
     for (const [id, { lastSeenAt }] of this.#seenMessages)
       if (now - lastSeenAt > membershipMessageTtlMs) this.#seenMessages.delete(id)
-    // Don't sort by `at`, because a message that was delayed in a socket can look newer than its refutation.
+    // Don't sort by the timestamp `at`, because a suspicion that was delayed in a socket can look newer than its
+    // refutation.
     return newMessages.sort(
       (a, b) => a.incarnation - b.incarnation || a.beat - b.beat || verdictOrder[a.verdict] - verdictOrder[b.verdict],
     )
@@ -94,7 +101,11 @@ export class MembershipUpdates {
     }
   }
 
-  /** Applies the rule of {@link MembershipMessage.stands}, because the peer can still refute an orphaned message. */
+  /**
+   * Whether a message's verdict still applies, which it does until the peer in question restarts or sends a newer
+   * heartbeat. This recomputes {@link MembershipMessage.stands} for a message whose log is gone, because that message
+   * can still be refuted.
+   */
   #isUnrefuted({ about, incarnation, beat }: MembershipMessage): boolean {
     const subject = this.#deps.view.peer(about)
     return subject?.incarnation === incarnation && subject.beat <= beat

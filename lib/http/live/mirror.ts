@@ -24,7 +24,7 @@ export class Mirror {
   /** Up to `maxSamples` samples, oldest first. */
   history: Sample[] = []
 
-  /** Applies a message. Returns the names of the changed tables. */
+  /** Applies a snapshot or delta from the feed. Returns the names of the tables that changed. */
   apply(message: LiveMessage): readonly TableName[] {
     this.at = message.at
     if (message.type === 'snapshot') {

@@ -36,18 +36,22 @@ export interface JobRow {
   readonly key?: string
   /** The peer that enqueued the job. */
   readonly from: string
-  /** Unix time in milliseconds, or 0 if the job was written by a later release. */
+  /**
+   * When the job was enqueued, as Unix time in milliseconds. It is 0 if this peer can't decode the job because a later
+   * release wrote it.
+   */
   readonly enqueuedAt: number
   /** When a delayed job becomes due, as Unix time in milliseconds. */
   readonly dueAt?: number
   /** The last value that a running job's handler emitted. */
   readonly progress?: unknown
   /**
-   * A short preview of the input, omitted if the input is large. This field and the following ones require `?preview=`.
+   * A short preview of the input, omitted if the input is large. This field and the following ones are only present if
+   * the request has `?preview=`.
    */
   readonly input?: string
   readonly isLarge?: boolean
-  /** The number of attempts started so far. The next field is the maximum allowed. */
+  /** The number of attempts started so far, out of `attemptsMax`. */
   readonly attempts?: number
   readonly attemptsMax?: number
   /** The peer that is running the job, or that gave up on it. */
@@ -63,8 +67,8 @@ export interface JobRow {
 }
 
 /**
- * The response to `GET /jobs/<token>/status?preview=`. A finished job no longer has the fields that were set when it
- * was enqueued.
+ * The response to `GET /jobs/<token>/status?preview=`. The {@link JobRow} fields are optional, because the details
+ * recorded at enqueue time are dropped when a job finishes.
  */
 export interface JobStatusRow extends Partial<JobRow> {
   readonly token: string
@@ -81,7 +85,7 @@ export interface FinishedRows {
   readonly jobs: readonly JobStatusRow[]
   /** The cursor for the next page. Absent on the last page. */
   readonly next?: string
-  /** How many of the most recent outcomes, across all job names, the list is drawn from. */
+  /** The number of recent outcomes, across all job names, that are searched. Older jobs are not listed. */
   readonly among: number
 }
 
@@ -94,22 +98,22 @@ export interface JobPage {
 
 /** The WebSocket subprotocol. An incompatible version must use a different name. */
 export const liveProtocol = 'telepathine.live.v1'
-/** The protocol version in `hello` and in snapshots. Adding fields or tables doesn't change it. */
+/** The protocol version, sent in `hello` and `snapshot` messages. Adding fields or tables doesn't change it. */
 export const liveVersion = 1
-/** Minimum time between two deltas, in ms. */
+/** Minimum time between two feed updates (ticks), in ms. */
 export const tickMs = 200
 
 /** The WebSocket close codes that the peer uses. On shutdown, it uses the standard code 1001 from RFC 6455. */
 export const LiveClose = {
   /** The client sent an invalid message, or too many messages. */
   badRequest: 4400,
-  /** The token in `hello` or in the `Authorization` header is missing or wrong. */
+  /** The token in the `hello` message or the `Authorization` header is missing or wrong. */
   unauthorized: 4401,
-  /** The client did not send `hello` in time. */
+  /** The client did not send its `hello` message in time. */
   timeout: 4408,
-  /** The peer does not support the requested version. */
+  /** The peer does not support the protocol version that the client requested. */
   version: 4409,
-  /** The client's backlog stayed over the limit for too long. */
+  /** The client read too slowly, so its send buffer stayed over the limit for too long. */
   slow: 4429,
 } as const
 
@@ -121,8 +125,8 @@ export type LiveRequest =
       readonly type: 'hello'
       readonly version: number
       /**
-       * The token, for browsers, which can't set the `Authorization` header. If the peer has a token, a wrong one is
-       * rejected even if reading doesn't require it.
+       * The access token, for browsers, which can't set the `Authorization` header on a WebSocket. If the peer is
+       * configured with a token, it rejects a wrong one even if reading doesn't require a token.
        */
       readonly token?: string
       readonly want?: LiveSubscription
@@ -142,7 +146,7 @@ export interface LiveSubscription {
 export interface KeyQuery {
   /** A case-insensitive substring of the key. */
   readonly text?: string
-  /** Limits the search to one owner: a peer name, or a row key from the `shared` table. */
+  /** Limits the search to the keys of one peer, or of one shared data structure (the `key` of a {@link SharedRow}). */
   readonly peer?: string
 }
 
@@ -241,13 +245,15 @@ export interface PeerRow {
   readonly incarnation: number
   /** When the peer came up or went down, as seen by the peer that sends the feed. */
   readonly since: number
-  /** The peer's position on the ring, from 0 to 1. All peers compute the same position. */
+  /** The peer's position on the membership ring, from 0 to 1. All peers compute the same position. */
   readonly place: number
-  /** The suspicion level, or null if the peer that sends the feed isn't an observer of this peer. */
+  /**
+   * How strongly the peer is suspected of having failed, or null if the feed's sender doesn't monitor its heartbeats.
+   */
   readonly phi: number | null
   /** When the peer stopped responding to data on its connection, or null if it is responsive. */
   readonly muteSince: number | null
-  /** The version up to which this peer's log has been replicated to the peer that sends the feed. */
+  /** The latest version of this member's log that the feed's sender has replicated. */
   readonly version: number
   /** Number of keys. Null if they have not been counted yet. */
   readonly keys: number | null
@@ -257,7 +263,7 @@ export interface PeerRow {
   readonly metadata: string
 }
 
-/** A problem that a live peer reports. */
+/** A problem that a live peer has diagnosed and reported, with its cause and remedy. */
 export interface ProblemRow {
   readonly key: string
   readonly peer: string
@@ -279,7 +285,7 @@ export interface MembershipUpdateRow {
   readonly verdict: 'suspect' | 'dead' | 'alive'
   /** Approximately when the message was sent. */
   readonly at: number
-  /** Whether the verdict still applies. A later sign of life from the peer invalidates it. */
+  /** Whether the verdict still applies. It no longer does once the peer named in `about` shows a later sign of life. */
   readonly stands: boolean
 }
 
@@ -319,7 +325,7 @@ export interface EntityRow {
   readonly key: string
   readonly type: string
   readonly peer: string
-  /** Number of open entities. */
+  /** Number of entities that are open (loaded in memory) on this host. */
   readonly open: number | null
   /** Number of calls waiting for their entity. */
   readonly waiting: number | null
@@ -333,7 +339,7 @@ export interface EntityRow {
 export interface AppRow {
   readonly key: string
   readonly app: string
-  /** Empty if no peer has the app yet, in which case this is the app's only row. */
+  /** The peer's name. If no peer has the app yet, the app has a single row in which this is empty. */
   readonly peer: string
   /** Whether the app is supposed to be running in the cluster. */
   readonly isWanted: boolean
@@ -356,7 +362,7 @@ export interface QueueRow {
   readonly running: number | null
   /** Number of dead letters. */
   readonly dead: number | null
-  /** Number of jobs that only a worker on a later release can read. */
+  /** Number of jobs that this release can't decode, and that need a worker on a later release. */
   readonly unreadable: number
   /** Whether jobs with this name are paused. */
   readonly isPaused: boolean
@@ -376,7 +382,7 @@ export interface QueueRow {
   readonly atLeast?: string
 }
 
-/** A seed that rejects this peer. */
+/** A seed that has rejected this peer's attempts to join. */
 export interface SeedRejectionRow {
   /** The seed's address. */
   readonly key: string
@@ -388,7 +394,7 @@ export interface SeedRejectionRow {
  */
 export interface SharedRow {
   readonly key: string
-  /** Number of keys or, for a presence list, number of names. */
+  /** Number of keys in a map, names in a presence list, or counters. */
   readonly size: number
 }
 
@@ -420,7 +426,8 @@ export const maxSearchRows = 500
 /** A search result, or an update to one. */
 export interface KeysPatch {
   /**
-   * Marks the start of a new result, which replaces the previous one. The peer reruns a search after too many changes.
+   * Marks the start of a new search result, which replaces the previous one. This also happens when the peer reruns a
+   * search because too many keys have changed.
    */
   readonly found?: {
     readonly want: KeyQuery
@@ -458,18 +465,21 @@ export interface ActivityEntry {
 export const sampleFields = [
   /** The time of the sample. */
   'at',
-  /** This field and the next three are the bytes sent for broadcasts, anti-entropy, heartbeats and calls. */
+  /**
+   * This field and the next three are the bytes sent per second for broadcasts, anti-entropy, heartbeats and calls,
+   * respectively.
+   */
   'news',
   'repair',
   'liveness',
   'work',
-  /** Messages sent, across all traffic classes. */
+  /** Messages sent per second, across all traffic classes. */
   'messages',
   /** This field and the next two are the number of peers in each state, including the local peer. */
   'alive',
   'suspect',
   'dead',
-  /** Keys that arrived from other peers. */
+  /** Key updates received from other peers per second. */
   'arrivals',
   /** Median and 99th percentile latency from `set` to arrival, in ms. Null if no keys arrived. */
   'lag50',

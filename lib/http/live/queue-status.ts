@@ -6,11 +6,14 @@ const maxRows = 1_000
 /** Maximum number of peer names listed in a row. */
 const maxPeersPerRow = 10
 
-/** The last known job counts of a peer's queue. Never waits for the queue engine. */
+/** Caches the last known job counts of a peer's queue, so that the feed never has to wait for the queue engine. */
 export class QueueStatus {
   /** Up to `maxRows` rows. While the engine is unresponsive, they keep the last known counts. */
   rows: readonly QueueRow[] = []
-  /** Replaced with a new object on each change, so it can be compared by identity. Null if there is no queue. */
+  /**
+   * The queue's state, or null if there is no queue. It is replaced with a new object on each change, so it can be
+   * compared by identity.
+   */
   state: QueueState | null = null
   readonly #poller: QueuePoller<QueueOverview>
   readonly #now: () => number
@@ -22,7 +25,9 @@ export class QueueStatus {
     this.#now = now
   }
 
-  /** Starts a query if one is due. The result appears in `rows` and `state` when it arrives. */
+  /**
+   * Requests new job counts if the poller is due for a query. `rows` and `state` are updated when the result arrives.
+   */
   update(): void {
     const query = this.#poller.query()
     if (query === this.#latestQuery) return
@@ -52,7 +57,10 @@ export class QueueStatus {
   }
 }
 
-/** Ranks job names so that those that need attention keep their rows when the table is truncated. */
+/**
+ * Ranks job names for truncating the table. Names with dead letters rank highest, then those without a worker, then
+ * those with waiting jobs.
+ */
 function rowPriority({ isUnserved, dead = 0, waiting }: QueueOverview): number {
   return dead > 0 ? 3 : isUnserved ? 2 : Math.min(waiting, 1)
 }

@@ -41,7 +41,10 @@ export interface LiveTablesDeps {
   readonly membershipUpdates: MembershipUpdates
 }
 
-/** The tables of the feed. Each update returns the changes since the previous one. */
+/**
+ * The tables that the live feed sends, such as peers, workers and queues. Each update returns the changes since the
+ * previous one.
+ */
 export class LiveTables {
   readonly #deps: LiveTablesDeps
   readonly #keyCounts: KeyCounts
@@ -77,7 +80,10 @@ export class LiveTables {
     }
   }
 
-  /** Reads the peer's state over several steps, and updates the tables in the last step. Returns the changes. */
+  /**
+   * Reads the peer's state and returns the changes to the tables. It may yield to the event loop, but all tables are
+   * updated together after the last yield.
+   */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
     const shared = this.#shared.update(yield* this.#owners.shared(maxSharedRows))
     const members = this.#deps.members.all()
@@ -105,7 +111,7 @@ export class LiveTables {
     }
   }
 
-  /** Call this when no more updates are expected for a while. */
+  /** Discards the key counts in progress. Call this when no more updates are expected for a while. */
   pause(): void {
     this.#keyCounts.pause()
   }

@@ -6,7 +6,10 @@ export class TopN<T> {
   readonly #limit: number
   readonly #compare: (a: T, b: T) => number
   readonly #items: T[] = []
-  /** The last item kept by the most recent trim. New items are ignored unless they sort before it. */
+  /**
+   * The last item that was kept when `#items` was most recently trimmed to the limit. A new item is ignored unless it
+   * sorts before this item.
+   */
   #cutoff: T | undefined
 
   constructor(limit: number, compare: (a: T, b: T) => number) {

@@ -6,11 +6,13 @@ import { HTTPError } from '../errors.js'
 import { type Exchange, parseInteger } from '../exchange.js'
 import type { Route } from '../routes.js'
 
-/** Routes for the stored state of entities. Keys and state may be confidential, so even reading requires the token. */
+/**
+ * Routes for the stored state of entities. Keys and state may be confidential, so even reading requires write access.
+ */
 export function entityRoutes(work: Dispatcher): Route[] {
   /**
-   * Runs `act` with a temporary client. The hosts do the work, so this peer needs neither the entity's definition nor
-   * the queue.
+   * Calls `act` with a temporary `Entities` client. The peers that host the entity type perform the operation, so this
+   * peer needs neither the entity's definition nor a queue.
    */
   const withEntities = async <T>(exchange: Exchange, act: (entities: Entities<object>) => Promise<T>): Promise<T> => {
     const name = exchange.parameter('type')

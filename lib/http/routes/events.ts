@@ -5,11 +5,14 @@ import type { Route } from '../routes.js'
 import type { LocalWrite, PeerPort } from '../../peer/port.js'
 import type { SayOptions } from '../../peer/types.js'
 
-/** Maximum number of open streams. Each can have the backlog that {@link MessageStream} allows. */
+/**
+ * Maximum number of open event streams. This bounds memory use, because each {@link MessageStream} has its own send
+ * buffer.
+ */
 const maxStreams = 128
 const maxPatterns = 16
 const maxPatternLength = 1_024
-/** One year. */
+/** Maximum value of the `durationMS` query parameter: one year. */
 const maxDurationMs = 31_536_000_000
 /** Maximum number of `**` wildcards in a pattern, because each one multiplies the cost of matching a name. */
 const maxDoubleStars = 2

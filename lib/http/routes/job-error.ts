@@ -3,8 +3,8 @@ import type { RemoteError } from '../../work/errors.js'
 import { toHTTPError } from '../errors.js'
 
 /**
- * Serializes a job's error for a listing. `message` is left unchanged for programs, while `reason` adds the causes for
- * human readers.
+ * Serializes a job's error for a job listing. `message` is left unchanged so that programs can match it, while `reason`
+ * appends the error's causes for human readers.
  */
 export function serializeJobError(error: Error): object {
   const reason = describeWithCauses(error, '')
@@ -12,7 +12,8 @@ export function serializeJobError(error: Error): object {
 }
 
 /**
- * Joins the messages of a stored error and all its nested errors. A stored error has few nested errors and no cycles.
+ * Joins the messages of a job's stored error and all its nested errors. The recursion is safe, because a stored error
+ * has few nested errors and no cycles.
  *
  * @param outer the message of the enclosing error, which often repeats the message of its cause
  */

@@ -28,7 +28,8 @@ const apiHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Dur
 )
 const apiHeaderNames = apiHeaders.map((header) => header.toLowerCase())
 /**
- * How long to wait for the first value before starting the stream anyway, because proxies close inactive connections.
+ * How long to wait for a task's first streamed value before sending the response headers anyway, because proxies close
+ * inactive connections.
  */
 const firstValueTimeoutMs = 15_000
 
@@ -43,7 +44,10 @@ const commonTaskRouteFields = {
   responses: { 200: {}, 202: pendingBodySpec, 204: null },
 }
 
-/** Returns whether a service that has no worker, or that lacks the worker `target`, is likely to get it back soon. */
+/**
+ * Returns whether a service's missing worker is likely to come back soon. If `target` is given, this applies to that
+ * specific peer.
+ */
 export type IsTemporarilyUnavailable = (service: string, target: string | undefined) => boolean
 
 /**
@@ -63,7 +67,8 @@ export function jobRoutes(
     const isDurable = isDurableTask(work, exchange, name)
     const task = new Task(work, name, await exchange.body(), options, isTemporarilyUnavailable)
     if (isDurable) return enqueueTask(work, exchange, name, task.input)
-    // A proxy without health checks sends requests as soon as the port is open, before this peer knows of any workers.
+    // Wait for this peer to join if it knows of no workers yet. A proxy without health checks sends requests as soon as
+    // the port is open.
     const joined = joining()
     if (joined !== undefined && work.workers(name).length === 0) {
       await raceTimeout(refSystemTimers, options.timeout ?? Infinity, joined, exchange.signal)
@@ -160,7 +165,10 @@ class Task {
     this.#isTemporarilyUnavailable = isTemporarilyUnavailable
   }
 
-  /** Resolves with the result, or with the results of all workers. */
+  /**
+   * Makes the call and resolves with its result. With `select: 'all'`, resolves with the results and errors of all
+   * workers.
+   */
   async result(signal: AbortSignal): Promise<unknown> {
     if (this.#options.select !== 'all') return this.#work.request(this.#name, this.input, { ...this.#options, signal })
     const { results, errors, missing, complete } = await this.#callAllWorkers(signal).result()
@@ -261,7 +269,8 @@ function warnAboutUnknownHeaders(exchange: Exchange): void {
   for (const name in exchange.request.headers) {
     if (!name.startsWith('x-telepathine-') || apiHeaderNames.includes(name)) continue
     const known = closestName(name, apiHeaders)
-    // Deduplicate by the nearest known header, because a client can send any number of different names.
+    // Warn once per nearest known header rather than once per name, because a client can send any number of different
+    // names.
     warnOnce(`like ${known}`, `the unknown header ${describeValue(name)} is ignored: the nearest known is ${known}`)
     return
   }

@@ -25,8 +25,8 @@ export function metricRoutes(families: MetricFamilies, withProcess: boolean): Ro
 }
 
 /**
- * Loads prom-client on the first scrape. Half of its files belong to OpenTelemetry, so those are loaded in a separate
- * event loop iteration.
+ * Loads the module that renders metrics with prom-client, on the first scrape. OpenTelemetry accounts for half of the
+ * files that prom-client loads, so it is loaded first, in its own event loop iteration.
  */
 async function loadExposition(): Promise<typeof Exposition> {
   loadApi()

@@ -17,7 +17,10 @@ const stringSchema = { type: 'string' }
 
 function buildDocument(routes: readonly Route[], root: string): object {
   const paths: Record<string, Record<string, object>> = {}
-  /** OpenAPI treats paths as identical if only their parameter names differ, so the first route's names are used. */
+  /**
+   * Maps each path without parameter names, such as `/jobs/{}`, to the first path template with that shape. OpenAPI
+   * treats paths as identical if only their parameter names differ.
+   */
   const templates = new Map<string, string>()
   for (const route of routes) {
     const given = route.path.replaceAll(/:(\w+)\*?/g, '{$1}')

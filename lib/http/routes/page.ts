@@ -10,7 +10,7 @@ export interface PageDeps {
   readonly members: MemberView
   /** Returns the names of the worker apps that have a process on this peer. */
   readonly processes: () => readonly string[]
-  /** Unix time in ms. */
+  /** Returns the current Unix time in ms. */
   readonly now: () => number
   /** Throws if the request doesn't have read access. */
   readonly checkRead: (request: IncomingMessage) => void
@@ -18,8 +18,8 @@ export interface PageDeps {
 
 /**
  * Routes for the dashboard and for the plain status page, which lists peers and processes. Clients that accept
- * `text/html`, such as browsers, get the dashboard. It needs no authorization, because it contains no data and its own
- * requests are checked.
+ * `text/html`, such as browsers, get the dashboard. Loading the dashboard needs no authorization, because its files
+ * contain no cluster data and its data requests are authorized separately.
  */
 export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Route[] {
   let dashboard: Promise<Dashboard | undefined> | undefined

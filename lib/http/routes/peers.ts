@@ -46,7 +46,8 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
         if (isDraining()) throw new HTTPError(503, 'ERR_DRAINING', 'this peer is leaving', retry)
         const { notReadyReason } = members
         if (notReadyReason !== undefined) {
-          // The full reason names other peers, and anyone can call a health check.
+          // Only give the full reason to clients with read access, because it names other peers and anyone can call
+          // `/readyz`.
           const reason = mayRead(exchange.request) ? notReadyReason : 'the seeds reject this peer'
           throw new HTTPError(503, 'ERR_DENIED', reason, retry)
         }

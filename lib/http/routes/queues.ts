@@ -83,7 +83,7 @@ export function queueRoutes(work: Dispatcher): Route[] {
         '8601 or Unix milliseconds). With dryRun, only counts them. Returns { count, isCut }.',
       requestBody: { schema: discardSchema },
       handler: async (exchange) => {
-        // Ignoring ?before= or ?dryRun= would discard everything.
+        // Reject a query string, because silently ignoring `?before=` or `?dryRun=` would discard all dead letters.
         if (exchange.request.url?.includes('?') === true) {
           throw new HTTPError(400, 'ERR_OPTION', 'the options of /discards must be in the body, got a query string')
         }
@@ -161,7 +161,7 @@ async function listJobs(work: Dispatcher, exchange: Exchange, maxLength: number 
   return { ...page, jobs: page.jobs.map((job) => toJobRow(job, maxLength)) }
 }
 
-/** Reads one more dead letter than the response can hold, to detect whether the list is truncated. */
+/** Reads up to `maxDeadLetters + 1` dead letters. The extra one tells the caller that the list is truncated. */
 async function listDeadLetters(work: Dispatcher, exchange: Exchange): Promise<DeadJob[]> {
   const order = exchange.query('order') as 'oldest' | undefined
   return work.hasQueue ? work.dead(exchange.parameter('name'), { large: false, limit: maxDeadLetters + 1, order }) : []
@@ -178,7 +178,7 @@ function toDeadLetterRow(job: DeadJob, maxLength?: number): object {
 function toJobRow({ input, result, error, ...rest }: Partial<JobStatus>, maxLength: number | undefined): object {
   const shown = (value: unknown): unknown => (maxLength === undefined ? value : preview(value, maxLength))
   const thrown = error?.cause as Partial<RemoteError> | undefined
-  // Without the `stacks` option, a stack contains only the peer's name, so omit it.
+  // Omit a stack that only contains the peer's name, as it does unless the worker enables the `stacks` option.
   const stack = thrown?.stack?.endsWith(`at ${thrown.peer}`) === false ? thrown.stack : undefined
   return {
     ...rest,
@@ -188,13 +188,13 @@ function toJobRow({ input, result, error, ...rest }: Partial<JobStatus>, maxLeng
 }
 
 /**
- * Retries each dead letter with this job name once, even if it fails again in the meantime. Resolves with the number of
- * jobs retried.
+ * Retries all dead letters with this job name. Each is retried only once, even if it fails again during this call.
+ * Resolves with the number of jobs retried.
  */
 async function retryAll(work: Dispatcher, name: string): Promise<number> {
   const tried = new Set<string>()
   let letters = await work.dead(name, { large: false })
-  // Stop at the initial count, so that jobs that keep failing can't prolong the loop.
+  // Stop after as many retries as there are dead letters now, so that newly failing jobs can't prolong the loop.
   const maxRetries = (await work.queues()).find((each) => each.name === name)?.dead ?? Infinity
   let count = 0
   for (;;) {

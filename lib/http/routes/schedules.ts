@@ -76,7 +76,7 @@ async function listSchedules(work: Dispatcher): Promise<ScheduleInfo[]> {
 function toScheduleRow({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): object {
   if (lastError === undefined) return rest
   const { code } = toHTTPError(lastError)
-  // The error's message and data can contain the job's input.
+  // Hide the error's message and data from clients without write access, because they can contain the job's input.
   return {
     ...rest,
     lastError: showsErrors

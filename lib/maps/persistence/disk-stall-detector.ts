@@ -5,13 +5,13 @@ export const stallCheckIntervalMs = 5_000
 /** The disk is reported as stalled once no operation has finished for this long. */
 export const stallThresholdMs = 4 * stallCheckIntervalMs
 
-/** Detects a disk that neither completes nor fails an operation. A long save that makes progress isn't a stall. */
+/** Detects when disk operations hang, neither completing nor failing. A long save that makes progress isn't a stall. */
 export class DiskStallDetector {
   readonly #clock: Clock
   readonly #onStall: (isNew: boolean) => void
   #finishedOperations = 0
 
-  /** @param report called every `stallCheckMs` for as long as a stall lasts */
+  /** @param report called every `stallCheckIntervalMs` during a stall, with `isNew` set the first time */
   constructor(clock: Clock, report: (isNew: boolean) => void) {
     this.#clock = clock
     this.#onStall = report
@@ -47,7 +47,8 @@ export class DiskStallDetector {
   }
 
   /**
-   * Runs `work`, and reports a stall if it makes no progress. It must wait for nothing but the instrumented directory.
+   * Runs `work`, and reports a stall if no disk operation finishes in time. `work` must only wait for operations on a
+   * directory returned by `instrument`, or any other wait would look like a stall.
    */
   async monitor<T>(work: () => Promise<T>): Promise<T> {
     let finished = this.#finishedOperations
@@ -55,11 +56,12 @@ export class DiskStallDetector {
     let checkedAt = process.uptime()
     const check = (): void => {
       cancel = this.#clock.after(stallCheckIntervalMs, check)
-      // A test can advance fake timers by minutes while a healthy disk is busy, so confirm the delay with the process
-      // uptime, which they don't affect.
+      // Ignore this check if too little real time has passed. A test can advance fake timers by minutes while a healthy
+      // disk is busy, but they don't affect `process.uptime()`.
       if (this.#clock === systemClock && (process.uptime() - checkedAt) * 1_000 < stallCheckIntervalMs / 2) return
       checkedAt = process.uptime()
-      // Counting checks instead of adding up time keeps a blocked event loop from looking like a stalled disk.
+      // Count the checks instead of measuring elapsed time, so that a blocked event loop doesn't look like a stalled
+      // disk.
       waitedMs = finished === this.#finishedOperations ? waitedMs + stallCheckIntervalMs : 0
       finished = this.#finishedOperations
       if (waitedMs >= stallThresholdMs) this.#onStall(waitedMs === stallThresholdMs)

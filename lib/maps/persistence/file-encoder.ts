@@ -9,9 +9,12 @@ import type { RowsByTable } from './unsaved-keys.js'
 
 export type PersistencePeer = Pick<SharedDataDeps, 'name' | 'gossip' | 'clock'>
 
-/** Encodes the content of one file as chunks of whole frames. The tables may change between chunks. */
+/**
+ * Encodes maps and counters for one `persistShared` file, as chunks that each contain whole frames (see `frames.ts`).
+ * The tables may be modified between chunks.
+ */
 export class FileEncoder {
-  /** The size of all chunks so far. */
+  /** The total size of the chunks encoded so far, in bytes. */
   bytes = 0
   readonly #peer: PersistencePeer
   readonly #fileId: Pick<FrameMetadata, 'run' | 'file'>

@@ -6,7 +6,7 @@
  * length (4 bytes)  length check (4)  checksum (4)  metadata as JSON  entries, encoded as in a table repair
  * ```
  *
- * Future formats must also start with such a frame, so that this release can reject them.
+ * Files in future formats must also start with such a frame, so that this release can recognize and reject them.
  */
 import { formatErrorMessage, currentFormat } from '../../common/disk/stored.js'
 import { mix32, updateChecksum, initialChecksum } from '../../common/pure/hash.js'
@@ -20,15 +20,18 @@ const maxMetadataBytes = 64 << 10
 /** The JSON metadata of a frame. The field names are part of the file format. */
 export interface FrameMetadata {
   readonly cluster: string
-  /** Identifies one run of a peer, from startup to shutdown. */
+  /** A unique ID for the run (one peer's lifetime, from startup to shutdown) that wrote the frame. */
   readonly run: string
-  /** The file's sequence number within the run. */
+  /** The file's sequence number among the files that this run wrote. */
   readonly file: number
-  /** The run's monotonic time, which the entries' remaining TTLs are relative to. */
+  /**
+   * The peer's monotonic clock when the frame was written, in milliseconds. The entries' remaining TTLs are relative to
+   * it.
+   */
   readonly now: number
-  /** Unix time. */
+  /** The Unix time when the frame was written, in milliseconds. */
   readonly wall: number
-  /** Whether the entries have proofs. */
+  /** Whether the entries carry proofs of their writers' signatures. */
   readonly signed?: true | undefined
   /** Marks the last frame of a snapshot. */
   readonly complete?: true | undefined
@@ -41,7 +44,7 @@ export interface Frame {
   readonly end: number
 }
 
-/** Writes a frame that is only valid at `offset` in its file. */
+/** Writes a frame. It must be stored at `offset` in its file, because its length check depends on that position. */
 export function writeFrame(writer: Writer, offset: number, metadata: FrameMetadata, entries: Uint8Array): void {
   const json = new Writer()
   json.text(JSON.stringify({ ...currentFormat('shared data'), ...metadata }))
@@ -55,8 +58,8 @@ export function writeFrame(writer: Writer, offset: number, metadata: FrameMetada
 }
 
 /**
- * Hashes a frame's length along with its offset, so that a search for the next frame ignores frames that are embedded
- * in a value.
+ * Hashes a frame's length together with its file offset. When the scanner searches for the next frame after damaged
+ * data, the offset keeps it from accepting a frame that is embedded in a stored value.
  */
 function computeLengthCheck(length: number, offset: number): number {
   return mix32(length ^ ~offset)
@@ -64,9 +67,9 @@ function computeLengthCheck(length: number, offset: number): number {
 
 /** Finds the intact frames of a file, one chunk at a time. It takes linear time and never throws. */
 export class FrameScanner {
-  /** Where the next chunk must start. */
+  /** The file offset at which the next chunk passed to `scan` must start. */
   offset = 0
-  /** The minimum size of the next chunk. */
+  /** The minimum size of the next chunk passed to `scan`, in bytes. */
   neededBytes = headerBytes
   readonly #fileBytes: number
   #intactBytes = 0
@@ -89,8 +92,8 @@ export class FrameScanner {
   }
 
   /**
-   * Returns the intact frames in the next chunk. These include frames of other formats, so call `checkFormat` before
-   * using their metadata.
+   * Returns the intact frames in the next chunk of the file. They may have been written in another format version, so
+   * call `checkFormat` before using their metadata.
    */
   scan(chunk: Uint8Array): Frame[] {
     const frames: Frame[] = []

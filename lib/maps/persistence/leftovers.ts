@@ -7,8 +7,8 @@ import { type FileSizes, isDamagedName, isDraft } from './files.js'
 import { SavedFile } from './saved-file.js'
 
 /**
- * Removes the drafts whose size hasn't changed since `earlier`. If a process is still writing one of them, it starts
- * over.
+ * Removes unfinished snapshot files (drafts) that still have the size recorded in `earlier`. If a process turns out to
+ * be writing one of them, it writes its snapshot again.
  */
 export async function removeIdleDrafts(directory: Directory, earlier: FileSizes): Promise<void> {
   const removeIfIdle = async (name: string): Promise<void> => {
@@ -17,7 +17,10 @@ export async function removeIdleDrafts(directory: Directory, earlier: FileSizes)
   for (const name of earlier.keys()) if (isDraft(name)) await removeIfIdle(name).catch(() => undefined)
 }
 
-/** Removes the files that release 1.8.0 merged, but kept as `.damaged` only because their last frame is incomplete. */
+/**
+ * Removes `.damaged` files whose only defect is an incomplete last frame. Release 1.8.0 kept such files even though it
+ * had already merged their data.
+ */
 export async function removeTornFiles(directory: Directory, cluster: string): Promise<void> {
   const removeIfTorn = async (name: string): Promise<void> => {
     const handle = await directory.open(name)

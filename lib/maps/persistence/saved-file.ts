@@ -30,7 +30,7 @@ export class SavedFile {
   }
 
   /**
-   * Finds the intact frames.
+   * Reads the file to find its intact frames and determine its `condition`.
    *
    * @throws TelepathineError `ERR_OPTION` for a newer format or another cluster's data
    */

@@ -9,7 +9,10 @@ const snapshotFraction = 1 / 4
 /** Tables, each with the rows to save. A row number is valid only until the next write or event loop iteration. */
 export type RowsByTable = Iterable<readonly [Table, Iterable<number>]>
 
-/** The keys that have changed since a save. Memory stays bounded even if writes outpace the disk. */
+/**
+ * Tracks the keys that have changed since the last save. If there are too many, it discards them and asks for a
+ * snapshot instead, so memory use stays bounded even if writes outpace the disk.
+ */
 export class UnsavedKeys {
   readonly #store: TableStore
   readonly #keys = new Map<Table, Set<string>>()
@@ -25,8 +28,8 @@ export class UnsavedKeys {
   }
 
   /**
-   * Whether a snapshot is required because {@link UnsavedKeys.rows} doesn't cover every change. Iterating over the rows
-   * can set it.
+   * Whether a full snapshot is required because {@link UnsavedKeys.rows} doesn't cover every change. This can become
+   * true while iterating over the rows, so check it again afterward.
    */
   get needsSnapshot(): boolean {
     return this.#needsSnapshot
@@ -52,7 +55,8 @@ export class UnsavedKeys {
     for (const key of keys) {
       const row = table.find(key)
       if (row >= 0) yield row
-      // The tombstone was evicted before it could be saved, so only a snapshot can remove the old value from the disk.
+      // The key's tombstone was evicted before it could be saved, so only a snapshot can remove the old value from the
+      // disk.
       else this.#needsSnapshot = true
     }
   }

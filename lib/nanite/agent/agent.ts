@@ -24,7 +24,10 @@ import { getDispatcherInternals } from '../../work/dispatcher.js'
 
 const log = createDebug('telepathine:nanite')
 
-/** The upper limit for `maxPayloadBytes`. The dispatcher applies its own configured limit to each result. */
+/**
+ * The size limit used when encoding a result, equal to the highest allowed `maxPayloadBytes`. The dispatcher then
+ * applies its own configured limit.
+ */
 const maxResultBytes = 2 ** 30
 
 /** The authorization check for requests, and the response to send when one is denied. */
@@ -180,8 +183,8 @@ export class Agent {
   }
 
   /**
-   * @internal Offers no routes until `load` has succeeded, because the agent may still need to connect or set up
-   * authorization.
+   * @internal Runs `load`, and advertises no routes until it has succeeded, because the agent may still need to connect
+   * or set up authorization.
    */
   async startUp(load: () => Promise<void>): Promise<void> {
     this.#isStarting = true
@@ -271,7 +274,8 @@ export class Agent {
 
   /** Stops advertising the agent. It keeps serving requests from its own peer. */
   #stopAdvertising(): void {
-    // Create the mapper now. If a running action created it after the advert was removed, it wouldn't find this agent.
+    // Create the mapper now. If a running action created it after this agent's advertisement was removed, the mapper
+    // wouldn't discover this agent.
     this.#mapper ??= new Mapper(this.#peer)
     this.#statusPublisher.stop()
   }
@@ -284,8 +288,8 @@ export class Agent {
     const withdrawn = [...this.#consumers.values(), this.#withdrawService].map((withdraw) => withdraw({ grace }))
     await Promise.all([...withdrawn, this.#pushInbox.stop(grace), this.#fileExchange.stop(this.#shutdown)])
     await this.#mapper?.stopWithin(graceEndsAt - clock.now())
-    // Wait so that pushes in transit are rejected explicitly. If the connection just closed, their mappers couldn't
-    // tell whether they ran.
+    // Stay connected until mappers have stopped sending to this agent, so that pushes in transit get an explicit
+    // rejection. If the connection just closed, their mappers couldn't tell whether the pushes ran.
     if (this.#port.isRunning)
       await awaited(clock, getDispatcherInternals(this.#dispatcher).router.waitForCallersToRedirect())
     await this.#dispatcher.stop()
@@ -293,8 +297,8 @@ export class Agent {
   }
 
   /**
-   * Serves a request. This isn't a generator, because that would free the slot when the call ends, even if the action
-   * were still running.
+   * Serves a request. This isn't an async generator, because the dispatcher would then free the concurrency slot as
+   * soon as the call ends, even if the action were still running.
    */
   async #serveRequest(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
@@ -323,7 +327,10 @@ export class Agent {
     }
   }
 
-  /** Runs a push's action. The outcome is `done` even if the action throws, because it did run. */
+  /**
+   * Runs the action for a push. The outcome is `done` even if the action throws, because the push was delivered and did
+   * run.
+   */
   async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
     const action = this.#isStarting ? undefined : this.#routes.find(deliverable.type)
     if (action === undefined) return 'ERR_NO_WORKER'
@@ -405,8 +412,8 @@ export class Agent {
 }
 
 /**
- * Encodes a result immediately, because the next request could mutate it. If encoding fails, the dispatcher reports the
- * error.
+ * Encodes an action's result immediately, because the next request could mutate it. If encoding fails, returns it
+ * unencoded, so that the dispatcher reports the error.
  */
 function snapshotResult(result: unknown): unknown {
   const reply = encodeResult(result)

@@ -1,7 +1,9 @@
 import { getPeerPort } from '../../peer/port.js'
 import type { Telepathine } from '../../telepathine.js'
 
-/** An agent publishes its routes and tags under `agentKey`, and its status under `statusKey`. */
+/**
+ * The per-peer keys that an agent publishes: its routes and tags under `agentKey`, and its status under `statusKey`.
+ */
 export const agentKey = 'nanite:agent'
 export const statusKey = 'nanite:status'
 
@@ -14,7 +16,7 @@ export interface AnnouncementHandlers {
   onPeerAlive(peer: string): void
   onPeerDead(peer: string, reason: string): void
   onPeerForgotten(peer: string): void
-  /** `started` and `stopped` are called when this peer starts and stops. */
+  /** `onStart` and `onStop` are called when this peer starts and stops. */
   onStart(): void
   onStop(): void
 }
@@ -84,7 +86,7 @@ export class Announcements {
     on('stop', (subscriber) => subscriber.onStop())
   }
 
-  /** Iterates over a copy, because a handler may add or remove subscribers. */
+  /** Calls `call` for each subscriber. Iterates over a copy, because a handler may add or remove subscribers. */
   #notifyAll(call: (subscriber: AnnouncementHandlers) => void): void {
     for (const subscriber of Array.from(this.#subscribers)) call(subscriber)
   }

@@ -47,7 +47,7 @@ class AcceptedPush implements HandlerContext {
     this.outcome = new Promise((resolve) => (this.settle = resolve))
   }
 
-  /** Returns undefined if the request is invalid. */
+  /** Decodes the request that this push carries. Returns undefined if it is invalid. */
   decode(): WireRequest | undefined {
     try {
       return decodeRequest(this.request.decode())
@@ -73,8 +73,9 @@ export interface PushInboxDeps {
 }
 
 /**
- * Holds the pushes that an agent has accepted. They use the same slots as requests, but aren't cancelled when their
- * call ends. A push therefore outlives its mapper, while a mapper that stays connected learns the outcome.
+ * Holds the pushes (fire-and-forget requests) that an agent has accepted. They share concurrency slots with requests,
+ * but aren't cancelled when the call that delivered them ends. A push therefore still runs if its mapper exits, and a
+ * mapper that stays connected is told the outcome.
  */
 export class PushInbox {
   readonly #deps: PushInboxDeps
@@ -106,8 +107,8 @@ export class PushInbox {
   }
 
   /**
-   * Returns the waiting pushes to their mappers. Called just before the peer stops, while the mappers are still
-   * reachable.
+   * Rejects the pushes that haven't started, so that their mappers can resend them. Called just before the peer stops,
+   * while the mappers are still reachable.
    */
   returnWaitingPushes(): Promise<void> | undefined {
     const waiting = [...this.#pushes].filter(({ isRunning }) => !isRunning)
@@ -187,7 +188,8 @@ export class PushInbox {
       this.#waitingBytes -= push.request.bytes.length
     }
     push.settle(outcome)
-    // Don't report a returned push if its mapper is still waiting, because the mapper will resend or report it.
+    // Don't report a push as lost if it was handed back to a mapper that is still connected, because the mapper will
+    // resend or report it.
     const isReturned = outcome === 'ERR_DRAINING' && !push.call.signal.aborted
     if (outcome !== 'done' && !isReturned) this.#reportLoss(push, outcome)
   }
@@ -199,7 +201,8 @@ export class PushInbox {
     const request = push.decode()
     if (request === undefined) return
     const { name } = this.#deps.port
-    // The mapper may have sent a returned push to another agent.
+    // A push that was handed back to its mapper may have run too, because the mapper may have resent it to another
+    // agent.
     const maybeExecuted = code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER'
     const reason = `${name} ${pushFailures[code]}`
     this.#deps.reporter.report(new LostPushError(request, code, reason, { peer: name, maybeExecuted }))

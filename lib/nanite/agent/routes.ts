@@ -13,7 +13,7 @@ export interface Action {
 
 type Method = (payload: unknown, deliverable: Deliverable) => unknown
 
-/** The method that handles a route consisting of only a prefix. */
+/** The name of the action that handles a route with no method name, such as `/mock`. */
 const indexMethod = 'index'
 
 /** An agent's registered actors and their routes. */

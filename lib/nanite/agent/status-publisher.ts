@@ -17,7 +17,7 @@ export class StatusPublisher {
   readonly #onStart = (): void => this.#startPinging()
   readonly #onStop = (): void => this.#stopPinging()
   #cancelPing: (() => void) | undefined
-  /** Whether the current advert has been published. */
+  /** Whether the agent's current routes and tags have been published. */
   #isAdvertised = false
 
   /** @param status returns the status function, or undefined to use the machine's load average */
@@ -37,7 +37,7 @@ export class StatusPublisher {
     if (port.isRunning) this.#startPinging()
   }
 
-  /** Republishes the advert after it has changed. */
+  /** Republishes the agent's routes and tags after they have changed. */
   advertise(): void {
     this.#isAdvertised = false
     if (this.#cancelPing !== undefined) this.#publishAdvertisement()
@@ -73,7 +73,7 @@ export class StatusPublisher {
       this.#announcements.retract(statusKey)
     } catch (error) {
       log('%O', error)
-      // A stopped peer rejects deletions, and would republish its keys when it restarts.
+      // A stopped peer rejects deletions, so retry when it restarts. Otherwise, it would republish these keys.
       this.#peer.once('start', () => this.#removePublishedKeys())
     }
   }
@@ -105,7 +105,7 @@ export class StatusPublisher {
     return this.#port.isReal ? loadAverage() : 0
   }
 
-  /** Returns false if the value can't be published right now. The next ping retries it. */
+  /** Publishes a value. Returns false if that isn't possible right now, in which case the next ping retries it. */
   #tryPublish(key: string, value: unknown): boolean {
     try {
       this.#announcements.publish(key, value)

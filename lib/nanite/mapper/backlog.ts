@@ -1,17 +1,23 @@
 import type { Clock } from '../../common/time/clock.js'
 
 /**
- * How often to retry. Polling is needed because an agent that other mappers have filled doesn't announce when it has
- * capacity again.
+ * How often to retry requests that are waiting for capacity. Polling is needed because an agent that is busy with other
+ * mappers' requests doesn't announce when it has capacity again.
  */
 export const retryIntervalMs = 100
 
-/** Items that are waiting for the same agents. Items that an agent has rejected are older, so they are sent first. */
+/**
+ * A queue of items that are waiting for the same agents. Items that an agent has rejected are older than unsent ones,
+ * so they are sent first.
+ */
 type Lane<T> = readonly [rejected: Set<T>, unsent: Set<T>]
 
-/** Holds items, in order, until an agent has capacity for them. A blocked lane doesn't delay the other lanes. */
+/**
+ * Holds items until an agent has capacity for them. Items that need the same agents share a FIFO queue, called a lane,
+ * and a blocked lane doesn't delay the others.
+ */
 export class CapacityBacklog<T extends { readonly lane: string }> {
-  /** Empty lanes are removed. The mapper limits the total number of items. */
+  /** The non-empty lanes, by key. The mapper limits the total number of items. */
   readonly #lanes = new Map<string, Lane<T>>()
   readonly #clock: Clock
   readonly #send: (item: T) => boolean

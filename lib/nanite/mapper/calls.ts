@@ -33,7 +33,7 @@ export async function sendRequest({ work, request, to }: Attempt, job: Job): Pro
  * @throws Rejects with a `CallError`.
  */
 export async function sendTrackedPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
-  // Detach the call, because a push outlives the action that sends it.
+  // Detach the call, so that the push isn't cancelled when the action that sent it ends.
   for await (const reply of work.stream(pushServiceName, request.bytes, { ...to, detached: true })) {
     if (reply === 'done') return
     if (reply === 'accepted') {

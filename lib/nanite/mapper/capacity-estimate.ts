@@ -17,8 +17,8 @@ export class CapacityEstimate {
   #lastSentAt = -Infinity
 
   /**
-   * Whether to send another request while `outstanding` requests are in flight. A full agent is still probed
-   * periodically.
+   * Whether to send another request while `outstanding` requests are in flight. An agent that is estimated to be full
+   * still gets one request every `retryIntervalMs`, to detect when it has capacity again.
    */
   hasCapacity(outstanding: number, now: number): boolean {
     if (outstanding >= (this.capacity ?? defaultCapacity)) return false

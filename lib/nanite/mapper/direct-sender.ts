@@ -27,7 +27,7 @@ export interface DirectSenderDeps {
   readonly pushes: Dispatcher
   /** Called when a request has failed on an agent. */
   onFailure(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
-  /** Called when a request's only agent hasn't started it and no other agent is reachable. */
+  /** Called when the single agent selected for a request didn't start it, and no other agent is reachable. */
   onUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
   /** Called when an agent returns a push that it had accepted. Returns a new pending request for the push. */
   reopen(outgoing: OutgoingRequest): OutgoingRequest
@@ -41,13 +41,13 @@ interface Delivery {
   /** Whether the request goes to a single agent, in which case another agent can replace it. */
   readonly isSingleTarget: boolean
   /**
-   * Agents that rejected the request or were lost. A full agent is included only if the request doesn't wait for
-   * capacity.
+   * Agents that must not be tried again, because they rejected the request or became unreachable. A busy agent is
+   * included only if the request doesn't wait for capacity.
    */
   readonly tried: Set<string>
   busyCount: number
   lastFailure?: DeliveryFailure | undefined
-  /** The delivery's lane in the backlog. Empty if the request doesn't wait for capacity. */
+  /** The key of the backlog queue in which the delivery waits. Empty if the request doesn't wait for capacity. */
   lane: string
   cancelTimer?: () => void
 }
@@ -104,7 +104,8 @@ export class DirectSender {
       cancelTimer?.()
       this.#deps.onFailure(outgoing, agent, failure)
     }
-    // If the mapper owns the queue, an explicit grace of 0 would also abort jobs that other shutdowns are waiting for.
+    // Pass 0 as the default grace period rather than as an explicit one. If the mapper owns the queue, an explicit 0
+    // would also abort jobs that other shutdowns are waiting for.
     const { pushes, requests } = this.#deps
     await Promise.all(
       [pushes, requests].map((work) => getDispatcherInternals(work).lifecycle.shutdown.stop(undefined, 0)),
@@ -174,7 +175,7 @@ export class DirectSender {
     return room.hasCapacity(outstanding, this.#deps.clock.now())
   }
 
-  /** Never rejects. */
+  /** Sends a delivery to an agent and handles the outcome. Never rejects. */
   async #attemptDelivery(delivery: Delivery, agent: KnownAgent): Promise<void> {
     const { outgoing } = delivery
     let isAccepted = false
@@ -193,7 +194,8 @@ export class DirectSender {
     agent.outstanding--
     this.#backlog.retrySoon()
     if (error === undefined) return isAccepted ? undefined : agent.room.recordAccepted(agent.outstanding)
-    // The agent runs an accepted push even without its mapper, and reports the push itself if it can't.
+    // The mapper is stopping, but that isn't a failure. The agent still runs a push that it has accepted, and reports
+    // it as lost if it can't.
     if (isAccepted && error.code === 'ERR_STOPPED') return
     if (isAccepted) {
       delivery.outgoing = this.#deps.reopen(outgoing)
@@ -252,7 +254,10 @@ function canUseAnyAgent({
   return isSingleTarget && target === undefined && typeof selector === 'string' && selector !== 'all'
 }
 
-/** Deliveries that are waiting for the same agents share a lane. */
+/**
+ * Returns the key of the backlog queue for a delivery. Deliveries that are waiting for the same agents have the same
+ * key.
+ */
 function laneKey(delivery: Delivery): string {
   const { job, settings } = delivery.outgoing
   return canUseAnyAgent(delivery) ? JSON.stringify([job.type, settings.tags]) : `to ${delivery.agent}`

@@ -48,9 +48,7 @@ export class Job<T = unknown> {
   readonly type: string
   /** The identities of the agents whose responses are still pending. */
   readonly targets: string[] = []
-  /**
-   * The results, keyed by agent identity. If an action threw, its result is `DispatchCheck Error: ` plus the message.
-   */
+  /** The results, keyed by agent identity. If an action threw, its result is `Dispatch Error: ` plus the message. */
   readonly results: Record<string, T> = {}
   /** The errors thrown by the action, keyed by agent identity. */
   readonly errors: Record<string, Error> = {}
@@ -62,7 +60,9 @@ export class Job<T = unknown> {
    */
   readonly intermediate_state: Record<string, Record<string, unknown[]>> = {}
   readonly #deps: JobDeps<T>
-  /** Callbacks run in their request's async context, even when triggered by a timer that all requests share. */
+  /**
+   * The request's async context. Callbacks run in it, even when they are triggered by a timer that all requests share.
+   */
   readonly #asyncContext = new AsyncResource('telepathine:job')
   #intermediateCount = 0
   #isCompleted = false

@@ -107,7 +107,7 @@ export class Mapper {
   readonly #shutdown: LayerShutdown
   #isOpen = false
   #isStopped = false
-  /** The condition that shutdown waits for. */
+  /** What `stop()` waits for: only for pushes to reach an agent or the queue, or for all requests to complete. */
   #drainGoal: DrainGoal = 'handed over'
 
   /**
@@ -124,7 +124,8 @@ export class Mapper {
     const onFailure = (outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void =>
       this.#failRequest(outgoing, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
-    // Pushes need no limit here, because the agents' capacity bounds them.
+    // This dispatcher needs no practical limit, because the agents' capacity already bounds the number of pushes in
+    // flight.
     const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
     for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.detach()
     this.#random = random.fork('nanite')
@@ -393,12 +394,12 @@ export class Mapper {
     return true
   }
 
-  /** Handles a request that its agent didn't start, when no other agent is reachable. */
+  /** Handles a request that the selected agent didn't start, when no other agent is reachable. */
   #handleUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
     const { job, settings, hasCallback, isPush } = outgoing
     if (!settings.offlineFailsafe) {
       if (!isPush || failure !== unreachableFailure) return this.#failRequest(outgoing, agent, failure)
-      // Keep waiting, so that a single stall or restart of the agent doesn't lose the whole backlog.
+      // Keep the push waiting, so that a single stall or restart of the agent doesn't lose every push in the backlog.
       job.removeTarget(agent)
       const ms = Math.min(this.#settings.agentTimeoutMs, (outgoing.dueAt ?? Infinity) - this.#port.clock.now())
       return this.#offlineQueue.add(outgoing, ms, () => this.#failRequest(outgoing, agent, failure))
@@ -425,7 +426,8 @@ export class Mapper {
   }
 
   /**
-   * Offline requests are kept, because the peer may restart. Their count is reported in case the process exits instead.
+   * Handles the peer stopping. Requests that are waiting for an agent are kept, because the peer may restart. An error
+   * reports their number, in case the process exits instead.
    */
   #handlePeerStopped(): void {
     const message = `${this.identity} was stopped`

@@ -14,11 +14,11 @@ export interface OutgoingRequest {
   /** The request as encoded when the mapper accepted it, or the error that prevented encoding it. */
   readonly request: EncodedValue | Error
   readonly settings: RequestSettings
-  /** The job completes when a request has been responded to, or when a push has been accepted. */
+  /** Collects the outcome. It completes when a request has received its responses, or when a push has been accepted. */
   readonly job: Job
   /**
-   * The deadline on the peer's clock. Infinity if there is none, or undefined if the timeout starts only when the
-   * request is sent.
+   * The deadline, in milliseconds on the peer's monotonic clock. Infinity if there is no timeout, or undefined if the
+   * timeout won't start until the request is sent.
    */
   dueAt: number | undefined
   /**

@@ -12,8 +12,8 @@ const maxPendingRequests = 100_000
 const maxPendingBytes = 2 ** 30
 
 /**
- * A condition to wait for: `handed over` means that no request is in transit, and `complete` means that none is
- * pending.
+ * A condition to wait for. `handed over` means that no request is still on its way to an agent or the queue, and
+ * `complete` means that no request is pending at all.
  */
 export type DrainGoal = 'handed over' | 'complete'
 

@@ -17,7 +17,10 @@ export interface QueueSenderDeps {
 /** Sends a mapper's requests through the durable queue. */
 export class QueueSender {
   readonly #deps: QueueSenderDeps
-  /** Requests that are awaiting an outcome, each with the controller that aborts the wait. */
+  /**
+   * The requests that are waiting for their queued job to finish, each mapped to an `AbortController` that stops
+   * waiting.
+   */
   readonly #awaitingOutcome = new Map<OutgoingRequest, AbortController>()
 
   constructor(deps: QueueSenderDeps) {
@@ -48,8 +51,8 @@ export class QueueSender {
     const cancelTimer = setLongTimeout(clock, remainingMs, () =>
       this.#failRequest(outgoing, '', 'ERR_TIMEOUT', 'the timeout has expired'),
     )
-    // Only the request's own timeout expires the stored job. The mapper's default timeout just ends the wait for the
-    // outcome.
+    // The stored job expires only if the request has its own `timeout` option. The mapper's default timeout just limits
+    // how long the mapper waits for the outcome.
     const expires = settings.timeoutMs !== undefined && remainingMs !== Infinity
     try {
       const options = expires ? { expiresAt: clock.wall() + remainingMs } : {}
@@ -57,7 +60,8 @@ export class QueueSender {
       pending.setInTransit(job, false)
       if (!outgoing.hasCallback && this.#awaitingOutcome.has(outgoing)) {
         job.addResult('', undefined)
-        // A push's outcome needs to be awaited only if the push can expire.
+        // Without a callback, the outcome matters only if the job can expire, because an expired job must be reported
+        // as lost.
         if (!expires) return void this.#awaitingOutcome.delete(outgoing)
       }
       this.#handleOutcome(outgoing, await work.outcome(stored, { timeout: Infinity, signal: controller.signal }))
@@ -87,7 +91,8 @@ export class QueueSender {
   }
 
   /**
-   * A failed request may still be in the queue. A push that is known to be stored isn't reported as lost at shutdown.
+   * Stops waiting for a request's outcome and reports a failure, noting that the request may still run from the queue.
+   * A push that is known to be stored isn't reported when the mapper stops.
    */
   #failRequest(outgoing: OutgoingRequest, agent: string, code: DeliveryFailure['code'], message: string): void {
     this.#awaitingOutcome.get(outgoing)?.abort()

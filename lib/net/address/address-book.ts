@@ -9,7 +9,7 @@ const lookupTtlMs = 10_000
 /** Maximum number of datagrams waiting for one hostname lookup. Additional datagrams are dropped. */
 const maxWaitingDatagrams = 64
 
-/** How long an address without a route is avoided, in ms. */
+/** How long to prefer a host's other IP addresses after one turns out to have no route, in milliseconds. */
 const avoidUnroutableMs = 60_000
 
 /** Where to send frames and datagrams for a peer or seed. */
@@ -24,7 +24,7 @@ export interface Destination extends Address {
 export class AddressBook {
   readonly #applyAddressMap: (address: Address) => Address
   readonly #destinations = new Map<string, Destination | undefined>()
-  /** Addresses without a route, and until when to avoid them. */
+  /** Maps each IP address that has no route to the time until which it is avoided. */
   readonly #avoidedUntil = new Map<string, number>()
   readonly #resolver: HostResolver
 

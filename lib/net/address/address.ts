@@ -6,7 +6,7 @@ import { redactLogin, registerSecretsInHost } from '../../common/secrets.js'
 
 /** The address of a socket. */
 export interface Address {
-  /** In canonical form: an IPv4 or IPv6 literal without brackets, or a DNS name in lower case. */
+  /** The host in canonical form: an IPv4 or IPv6 literal without brackets, or a lowercase DNS name. */
   readonly host: string
   /** 0 to 65535. Port 0 lets the system choose. */
   readonly port: number
@@ -35,7 +35,11 @@ export function coercePort(given: unknown): unknown {
   return typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given
 }
 
-/** Checks a port to listen on. @throws TelepathineError `ERR_PORT` */
+/**
+ * Validates a port to listen on, and returns it as a number.
+ *
+ * @throws TelepathineError `ERR_PORT`
+ */
 export function parsePort(given: unknown): number {
   const port = coercePort(given)
   if (typeof port === 'number' && Number.isInteger(port) && port >= 0 && port <= 65_535) return port
@@ -85,8 +89,8 @@ export function isUnspecified(host: string): boolean {
 }
 
 /**
- * Returns a function that rewrites addresses before they are dialled. Entries map a host to a host, or `host:port` to
- * `host:port`; the latter take precedence. Each address is rewritten once, not repeatedly.
+ * Returns a function that rewrites addresses before they are dialed. Entries map a host to a host, or `host:port` to
+ * `host:port`, and the latter take precedence. Mappings aren't chained.
  * @throws TelepathineError `ERR_ADDRESS` for a malformed entry, or one that maps a host to `host:port` or vice versa
  */
 export function createAddressMapper(table: Readonly<Record<string, string>>): (address: Address) => Address {
@@ -113,7 +117,10 @@ function isHost(text: string): boolean {
   return parseIPv6(text.replace(/^\[(.*)\]$/, '$1')) !== undefined || parseNameOrIPv4(text) !== undefined
 }
 
-/** The zone of a link-local address: the interface by name (`eth0.100`, `br-4f2a`) or number. */
+/**
+ * Matches the zone ID at the end of a link-local IPv6 address, which is an interface name (`eth0.100`, `br-4f2a`) or
+ * number.
+ */
 const zonePattern = /%[\w.@+-]{1,64}$/
 
 function parseIPv6(text: string): string | undefined {
@@ -125,7 +132,8 @@ function parseIPv6(text: string): string | undefined {
 }
 
 /**
- * Follows the URL standard: a name that ends with a number must be an IPv4 address, so `1.2.3` isn't a valid DNS name.
+ * Returns the canonical form of a DNS name or IPv4 address, or undefined if it is invalid. As in the URL standard, a
+ * name that ends with a number must be an IPv4 address, so `1.2.3` is invalid.
  */
 function parseNameOrIPv4(text: string): string | undefined {
   if (isIPv4(text)) return text

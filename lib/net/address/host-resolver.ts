@@ -17,7 +17,10 @@ type HostCallback = (error: NodeJS.ErrnoException | null, addresses: readonly Lo
  * took.
  */
 const minRetryDelayMs = 500
-/** The backoff limit. It is well below the 5 s that a restarted seed with a hostname waits to be dialed. */
+/**
+ * The maximum delay after a failed lookup. It is well below 5 s, which is how long a restarted seed with a hostname
+ * waits for other peers to connect.
+ */
 const maxRetryDelayMs = 1_500
 /** A lookup that takes longer than this to fail is considered slow. */
 const slowLookupMs = 1_000
@@ -44,7 +47,7 @@ export class HostResolver {
   readonly #lookupAll: LookupAll
   readonly #now: () => number
   readonly #entries = new Map<string, HostEntry>()
-  /** The slow name that is currently being looked up, if any. */
+  /** The hostname that is being looked up again after a slow failure, if any. Only one such lookup runs at a time. */
   #slowEntry: HostEntry | undefined
 
   constructor(lookupAll: LookupAll = lookup, now: () => number = () => performance.now()) {
@@ -111,7 +114,7 @@ export class HostResolver {
   }
 }
 
-/** Shared by all peers of the process. */
+/** The DNS cache that all peers in the process share. */
 export const hostResolver = new HostResolver()
 
 /** Maximum age of a cached DNS result that is used for a connection. */

@@ -13,7 +13,9 @@ export interface Authenticator {
    * connection.
    */
   dial(where: TcpNetConnectOpts): TLSSocket
-  /** Whether a ClientHello may be from a peer, on a port that is shared with other TLS clients. See `sniffShared`. */
+  /**
+   * Whether a ClientHello may be from a peer, on a port that is shared with other TLS clients. See `sniffSharedPort`.
+   */
   readonly isPeerHello: (hello: Uint8Array) => boolean | undefined
   /** Starts the server side of the handshake. Any bytes already read must have been put back with `unshift`. */
   accept(socket: Socket, handlers: HandshakeHandlers): void
@@ -25,10 +27,10 @@ export interface Authenticator {
   rejectionReason(socket: TLSSocket, name?: string): string | undefined
   /**
    * Returns an explanation of a TLS error for the operator, or undefined for a network error.
-   * @param established whether the error occurred after the peer's hello
+   * @param established whether the error occurred after the peer's hello message arrived
    */
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined
-  /** Uses the replaced keys or certificates for new handshakes. */
+  /** Starts using the new keys or certificates for handshakes, after they have been replaced. */
   renew(): void
 }
 
@@ -39,12 +41,15 @@ export interface HandshakeHandlers {
 }
 
 /**
- * Options for every dial. Without them, the `NODE_TLS_REJECT_UNAUTHORIZED` environment variable could disable
- * verification.
+ * Options for every outgoing TLS connection. Without them, the `NODE_TLS_REJECT_UNAUTHORIZED` environment variable
+ * could disable verification.
  */
 export const strictTlsOptions = { rejectUnauthorized: true } as const
 
-/** Returns the code of a TLS error; undefined for a system error. Only TLS codes have an underscore, except `EAI_*`. */
+/**
+ * Returns the code of a TLS error, or undefined for a system error. TLS error codes contain an underscore, whereas
+ * system error codes other than `EAI_*` don't.
+ */
 export function tlsErrorCode(error: NodeJS.ErrnoException): string | undefined {
   const code = error.code ?? ''
   return code.includes('_') && !code.startsWith('EAI_') ? code : undefined

@@ -6,11 +6,14 @@ import { type Authenticator, type HandshakeHandlers, strictTlsOptions, tlsErrorC
 import { type Certificates, isValidForHost } from './certificates.js'
 import { TlsHandshakes } from '../tcp/handshakes.js'
 
-/** Mutual TLS: accepts peers with a certificate from the cluster's authority that is valid for the peer's name. */
+/**
+ * Authenticates peers with mutual TLS. A peer's certificate must come from the cluster's CA and be valid for the peer's
+ * name.
+ */
 export class CertificateAuthenticator implements Authenticator {
   readonly #certificates: Certificates
   readonly #handshakes: TlsHandshakes
-  /** The authority in use when each connection was authenticated. */
+  /** The CA that was trusted when each connection was authenticated. */
   readonly #authorityBySocket = new WeakMap<Socket, string>()
 
   constructor(certificates: Certificates, handshakeMs: number) {
@@ -22,8 +25,8 @@ export class CertificateAuthenticator implements Authenticator {
   }
 
   dial(where: TcpNetConnectOpts): TLSSocket {
-    // The peer's name arrives in its hello, after the handshake, so `rejectionReason` checks it against the certificate
-    // later.
+    // Skip the hostname check here, because the peer's name arrives only after the handshake, in its hello message.
+    // `rejectionReason` checks it against the certificate then.
     const tls = connect({
       ...this.#certificates.context,
       ...where,

@@ -30,7 +30,10 @@ export class CertificateSignatures implements SignatureProvider {
     return { certificate: chain, sign: (statement) => sign(digestAlgorithmFor(key), statement, key) }
   }
 
-  /** The certificate must be valid at the start of the incarnation. It may expire or be replaced later. */
+  /**
+   * Returns a signature verifier for a peer, or undefined if its certificate isn't trusted. The certificate must have
+   * been valid when the incarnation started, but may expire or be replaced later.
+   */
   trust(certificate: Uint8Array, name: string, incarnation: number): Verifier | undefined {
     try {
       const chain = unpackChain(certificate)
@@ -74,7 +77,7 @@ export class CertificateSignatures implements SignatureProvider {
   }
 }
 
-/** Parses the format of {@link Certificates.chain}. */
+/** Parses a chain of length-prefixed DER certificates, in the format of {@link Certificates.chain}. */
 function unpackChain(bytes: Uint8Array): X509Certificate[] {
   const chain: X509Certificate[] = []
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)

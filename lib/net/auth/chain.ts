@@ -5,7 +5,7 @@ type Chain = readonly X509Certificate[]
 
 /** Maximum number of intermediate certificates between a peer's certificate and the CA. */
 export const maxIntermediates = 3
-/** The extended key usages of a TLS server and a TLS client. */
+/** The OIDs of the extended key usages `serverAuth` and `clientAuth`. */
 const tlsUsages = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']
 
 /** The part of a chain that leads to a trusted CA. */

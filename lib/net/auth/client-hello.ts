@@ -5,10 +5,11 @@ const maxRecordBytes = recordHeaderBytes + 16_384 + 256
 const pskExtensionType = 41
 
 /**
- * Whether a TLS ClientHello offers a network key, as peers do. Undefined if more bytes are needed.
+ * Returns whether a TLS ClientHello offers a network key as its pre-shared key (PSK), as peers do, or undefined if more
+ * bytes are needed.
  *
- * The identity of such a key has eight hexadecimal digits; see `keyring.ts`. Other clients offer only tickets of
- * earlier sessions, which are longer.
+ * A network key's PSK identity is eight hexadecimal digits (see `keyring.ts`). Other clients use PSK identities only
+ * for session tickets, and those are longer.
  */
 export function offersNetworkKey(bytes: Uint8Array): boolean | undefined {
   const record = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
@@ -27,7 +28,7 @@ export function offersNetworkKey(bytes: Uint8Array): boolean | undefined {
   }
 }
 
-/** The identities of the pre-shared keys in a ClientHello (RFC 8446, 4.1.2 and 4.2.11). */
+/** Returns the PSK identities in a ClientHello (RFC 8446, 4.1.2 and 4.2.11). */
 function parsePskIdentities(message: Buffer): string[] {
   /** Returns the offset after a field that has a length prefix of `width` bytes. */
   const skip = (at: number, width: number): number => at + width + message.readUIntBE(at, width)

@@ -13,9 +13,9 @@ import type { Keyring, NetworkKey } from './keyring.js'
 const tlsOptions: SecureContextOptions = {
   minVersion: 'TLSv1.3',
   maxVersion: 'TLSv1.3',
-  // OpenSSL accepts a key from a callback only with SHA-256.
+  // OpenSSL accepts a key from `pskCallback` only with cipher suites that use SHA-256.
   ciphers: 'TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256',
-  // Trust no certificate, not even those of the system's authorities.
+  // Don't trust any certificates, not even those from the system's CAs.
   ca: [],
   // Disable session tickets, so that a session can't be resumed after its key has been replaced.
   secureOptions: constants.SSL_OP_NO_TICKET,
@@ -51,7 +51,8 @@ export class KeyAuthenticator implements Authenticator {
       ...strictTlsOptions,
       secureContext: this.#context,
       pskCallback: () => ({ psk: key.connections.export(), identity: key.identity }),
-      // Called only if the server presents a certificate instead of using the key.
+      // Always fail, because this is called only if the server presents a certificate instead of using the pre-shared
+      // key.
       checkServerIdentity: () => new Error(noCommonKeyReason),
     })
     this.#keyBySocket.set(tls, key)

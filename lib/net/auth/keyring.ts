@@ -5,7 +5,7 @@ import { trimSecret } from '../../common/disk/text-files.js'
 export interface NetworkKey {
   /** A 32-bit ID that identifies the key in datagrams without revealing it. */
   readonly id: number
-  /** The key's ID in hexadecimal, used as its TLS identity. */
+  /** The key's ID in hexadecimal, used as its PSK identity in TLS. */
   readonly identity: string
   /** The AES-256-GCM key for datagrams. */
   readonly datagrams: KeyObject
@@ -13,7 +13,7 @@ export interface NetworkKey {
   readonly connections: KeyObject
 }
 
-/** Characters that files, shells and editors add around a key. */
+/** Quotes and other characters that files, shells and editors may add around a key, as `[prefix, suffix]` pairs. */
 const quotePairs = [
   ['', ''],
   ['"', '"'],
@@ -41,7 +41,7 @@ export class Keyring {
    */
   #variants: readonly NetworkKey[] | undefined
 
-  /** @param keys at least one, each with enough entropy to withstand guessing */
+  /** @param keys one or more keys, each with enough entropy to withstand guessing */
   constructor(keys: readonly string[], cluster: string) {
     this.#cluster = cluster
     this.replace(keys)
@@ -65,7 +65,7 @@ export class Keyring {
     return this.#keys.find(hasId) ?? this.#variantKeys().find(hasId)
   }
 
-  /** Looks up a key by its TLS identity. */
+  /** Looks up a key by its PSK identity. */
   identified(identity: string): NetworkKey | undefined {
     const hasIdentity = (key: NetworkKey): boolean => key.identity === identity
     return this.#keys.find(hasIdentity) ?? this.#variantKeys().find(hasIdentity)

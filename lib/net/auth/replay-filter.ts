@@ -1,12 +1,16 @@
 /**
- * The number of 32-bit words in each sender's bitmap. The window slides a word at a time, so it spans one word fewer.
+ * The number of 32-bit words in each sender's bitmap. The window slides a whole word at a time, so its usable length is
+ * one word less.
  */
 const windowWords = 32
 const windowBits = windowWords * 32
 /** How far a sequence number may trail the highest one seen, because datagrams can be reordered. */
 const windowLength = windowBits - 32
 
-/** Maximum number of senders per generation. At the limit, the least recently seen senders are evicted early. */
+/**
+ * Maximum number of senders to track between two rotations. At the limit, the least recently seen senders are evicted
+ * early.
+ */
 const maxSenders = 32_768
 
 /** The recent sequence numbers of one sender. */
@@ -24,7 +28,7 @@ interface SlidingWindow {
  */
 export class ReplayFilter {
   readonly #rotationIntervalMs: number
-  /** The senders seen since the last rotation. `#previous` holds those seen only in the period before. */
+  /** The senders seen since the last rotation. `#previousSenders` holds those seen only in the period before. */
   #recentSenders = new Map<string, SlidingWindow>()
   #previousSenders = new Map<string, SlidingWindow>()
   #rotateAt: number
@@ -39,7 +43,9 @@ export class ReplayFilter {
     return this.#recentSenders.size + this.#previousSenders.size
   }
 
-  /** Records a number from 0 to 2^32 - 1. Returns false if it was seen before, or is too old for the window. */
+  /**
+   * Records a sequence number from 0 to 2^32 - 1. Returns false if it was seen before, or is too old for the window.
+   */
   isNew(sender: string, number: number, now: number): boolean {
     if (now >= this.#rotateAt || this.#recentSenders.size >= maxSenders) this.#rotate(now)
     const window = this.#getOrCreateWindow(sender, number)
@@ -70,7 +76,7 @@ export class ReplayFilter {
   }
 }
 
-/** Slides the window to a higher number, and clears the words that it reuses. */
+/** Slides the window forward to a higher sequence number, and clears the bitmap words that are reused. */
 function advanceWindow(window: SlidingWindow, number: number): void {
   const from = Math.floor(window.highest / 32)
   const steps = Math.min(windowWords, Math.floor(number / 32) - from)

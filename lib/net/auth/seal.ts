@@ -7,16 +7,18 @@ import { ReplayFilter } from './replay-filter.js'
 /**
  * The format of encrypted datagrams, with AES-256-GCM:
  *
- *     0      1        2       6        14       18                      end - 16
- *     magic  version  key id  session  counter  time (6 bytes), message  tag
- *     `---- associated data -´`---- nonce ----´ `----- encrypted ------´
+ * ```
+ * 0      1        2       6        14       18                      end - 16
+ * magic  version  key id  session  counter  time (6 bytes), message  tag
+ * `---- associated data -´`---- nonce ----´ `----- encrypted ------´
+ * ```
  *
- * A nonce must never repeat under one key. Each sender draws a random session of 64 bits at its start and counts its
- * datagrams; when the counter is used up, it draws another session. Random 96-bit nonces would not do: all peers
- * together may send only 2^32 datagrams with them (NIST SP 800-38D), and a thousand peers do so within a day.
+ * A nonce must never repeat under one key. Each sender picks a random 64-bit session ID at startup and numbers its
+ * datagrams, and picks a new session ID when the counter overflows. Random 96-bit nonces wouldn't be safe, because they
+ * allow only 2^32 datagrams across all peers (NIST SP 800-38D), and a thousand peers send that many within a day.
  *
- * Receivers detect replays by session and counter. A receiver that has just started has not seen them, so it relies on
- * the time in the datagram.
+ * Receivers detect replays by session ID and counter. A receiver that has just started has no such history, so it
+ * relies on the timestamp in the datagram.
  */
 const magicByte = 0x73
 const sealVersion = versions.datagrams[1]
@@ -45,15 +47,16 @@ export class Seal {
   #session = randomBytes(8)
   #counter = 0
 
-  /** @param wall returns unix time in ms */
+  /** @param wall returns the Unix time in milliseconds */
   constructor(keyring: Keyring, wall: () => number = Date.now) {
     this.#keyring = keyring
     this.#wallClock = wall
-    // Datagrams are accepted with a timestamp up to `maxClockSkewMs` in the past or future.
+    // Remember senders for twice `maxClockSkewMs`, because a timestamp is accepted up to that far in the past or the
+    // future.
     this.#replayFilter = new ReplayFilter(2 * maxClockSkewMs, wall())
   }
 
-  /** Encrypts a message, given in parts. */
+  /** Encrypts the concatenation of `parts` into one datagram. */
   seal(parts: readonly Uint8Array[]): Buffer {
     const { id, datagrams } = this.#keyring.first
     const header = Buffer.allocUnsafe(bodyOffset + timeBytes)

@@ -12,7 +12,7 @@ import type { PortServer } from '../transport.js'
 export interface AcceptorHandlers {
   /**
    * Takes over a paused socket that speaks the peer protocol, with all its bytes still unread. The handler must call
-   * `onHello` when the hello arrives.
+   * `onHello` when the peer's hello message arrives.
    */
   peer(socket: Socket, onHello: () => void): void
   /** Takes over an HTTP connection. See {@link TransportHandlers.http}. */
@@ -67,7 +67,7 @@ export class Acceptor {
     this.#connectionLimit = new ConnectionLimit(limits)
   }
 
-  /** Whether a connection has yet to reach its handler. */
+  /** Whether any accepted connection is still in protocol detection or its TLS handshake. */
   get hasPending(): boolean {
     return this.#pendingSockets.size > 0
   }
@@ -84,14 +84,14 @@ export class Acceptor {
   }
 
   /**
-   * Detects the protocol on a shared port. Only peers count toward the limits, because a server may have many clients,
-   * and they may stay silent for a long time.
+   * Detects the protocol on a port that is shared with the user's server. Only peers count toward the connection
+   * limits, because that server may have many clients, and they may stay silent for a long time.
    */
   #detectOnSharedPort(socket: Socket, server: PortServer): void {
     const isPeer = (hello: Uint8Array) => (this.#authenticator?.isPeerHello ?? offersNetworkKey)(hello)
     const serve = (head: Buffer): void => {
       if (socket.destroyed) return
-      // From now on, errors are for the server to handle.
+      // Remove our `error` listener, because the user's server handles this socket's errors from now on.
       socket.off('error', ignore)
       if (head.length > 0) socket.unshift(head)
       server.accept(socket)
@@ -160,7 +160,10 @@ export class Acceptor {
     socket.on('close', () => this.#pendingSockets.delete(socket))
   }
 
-  /** Closes pending connections, except that a server sharing the port receives those that may be its clients. */
+  /**
+   * Closes the connections that haven't reached a handler yet. On a shared port, any that may be from clients are
+   * passed to the user's server instead.
+   */
   close(): void {
     for (const end of this.#pendingSockets.values()) end()
   }

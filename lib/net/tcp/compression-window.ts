@@ -10,9 +10,9 @@ export const maxUnackedBytes = 4 << 20
 /**
  * Flow control for the compressed chunks of one connection, measured by their decompressed size.
  *
- * Pushes and large table repairs are paced only by the socket buffers, which hold up to eight times as much data when
- * it is compressed. A slow reader would need that much longer to reach the next call or heartbeat, and could declare
- * the sender dead.
+ * Without it, bulk transfers would be throttled only by the socket buffers, which hold up to eight times as much data
+ * when it is compressed. A slow reader would need that much longer to reach the next call or heartbeat, and could
+ * declare the sender dead.
  */
 export class CompressionWindow {
   #unackedSent = 0

@@ -10,20 +10,23 @@ import type { RejectionReason } from '../../common/pure/rejection-cause.js'
 import { errorCodeOf } from '../../common/thrown.js'
 
 /**
- * Smaller chunks are sent plain, because they would save about one packet at most. The receiver enforces this too, so
- * that a read can't make it create thousands of decoders.
+ * Chunks smaller than this are sent uncompressed, because compression would save about one packet at most. The receiver
+ * rejects smaller compressed chunks, so that a single read can't make it create thousands of decoders.
  */
 const minCompressibleBytes = 2 << 10
 
-/** The sender pads a payload that would expand by more than this factor, which limits the receiver's work per read. */
+/**
+ * The maximum ratio of decompressed to compressed size, which limits the receiver's work per read. The sender pads a
+ * payload that would exceed it.
+ */
 export const maxExpansion = 8
 
-/** A chunk is sent plain unless compression saves at least this fraction of it. */
+/** A chunk is sent uncompressed unless compression saves at least this fraction of it. */
 const minSavingRatio = 1 / 8
 
 const lengthBytes = 2
 
-/** Loaded on first use, because most peers never need it. */
+/** Loads `node:zlib` on first use, because most peers never need it. */
 const loadZlib = () => process.getBuiltinModule('node:zlib')
 
 /** Whether a connection is compressed, given the `compress` option at each end. */
@@ -31,7 +34,7 @@ export function negotiateCompression(local: boolean | undefined, remote: boolean
   return local !== false && remote !== false && (local === true || remote === true)
 }
 
-/** Returns the compressed payload for `parts`, which total `bytes`, or undefined if they should be sent plain. */
+/** Compresses `parts`, whose total size is `bytes`. Returns undefined if they should be sent uncompressed. */
 export function compress(parts: readonly Uint8Array[], bytes: number): Uint8Array | undefined {
   if (bytes < minCompressibleBytes) return undefined
   const { brotliCompressSync, constants } = loadZlib()
@@ -43,7 +46,10 @@ export function compress(parts: readonly Uint8Array[], bytes: number): Uint8Arra
   return payload
 }
 
-/** Returns the plain bytes, or the reason if the payload is invalid or expands beyond `maxBytes`. Never throws. */
+/**
+ * Returns the decompressed bytes, or a rejection reason if the payload is invalid or expands beyond `maxBytes`. Never
+ * throws.
+ */
 export function decompress(payload: Uint8Array, maxBytes: number): Uint8Array | RejectionReason {
   const end = lengthBytes + ((payload[0]! << 8) | payload[1]!)
   if (end > payload.length) return { cause: 'malformed', reason: 'truncated compressed chunk' }

@@ -3,7 +3,7 @@ import type { SocketLimits } from '../limits.js'
 
 /** A permit for one incoming connection. It counts toward the limits until it is released. */
 export interface ConnectionPermit {
-  /** Records that the peer has sent its hello, after which the connection can't be evicted. */
+  /** Records that the peer has sent its hello message, after which the connection can't be evicted. */
   markIdentified(): void
   /** Releases the permit when the connection closes. Repeated calls do nothing. */
   release(): void
@@ -12,13 +12,13 @@ export interface ConnectionPermit {
 /**
  * Limits incoming connections, in total and per remote host.
  *
- * Connections that haven't sent a hello have a separate limit, at which a new one evicts the oldest. If new ones were
- * rejected instead, a few hundred silent connections could lock out every peer.
+ * Connections that haven't sent a hello message have a separate limit, at which a new one evicts the oldest. If new
+ * ones were rejected instead, a few hundred silent connections could lock out every peer.
  */
 export class ConnectionLimit {
   readonly #limits: SocketLimits
   readonly #countByHost = new Map<string, number>()
-  /** Connections without a hello, oldest first, each with its `evict`. */
+  /** The connections that haven't sent a hello message yet, oldest first, each with the callback that evicts it. */
   readonly #unidentified = new Map<ConnectionPermit, () => void>()
   #total = 0
 

@@ -25,7 +25,7 @@ import { LinkTable } from './links.js'
 import type { LinkDown, LinkProgress, Traffic, TransportHandlers } from '../transport.js'
 
 export interface PoolOptions {
-  /** Our own name: the address that other peers dial. */
+  /** This peer's name, which is the address that other peers connect to. */
   readonly name: string
   readonly cluster: string
   readonly maxFrameBytes: number
@@ -41,7 +41,9 @@ export interface PoolOptions {
 
 const lookup = shuffledLookup()
 
-/** How long the peer with the larger name waits for the other peer to dial first. */
+/**
+ * When two peers both want a connection, the one whose name sorts higher waits this long for the other to dial first.
+ */
 const dialDelayMs = 300
 
 /** A connection that lasted this long is considered stable, so it is safe to redial without a delay. */
@@ -65,20 +67,25 @@ const minUploadBytes = 32 << 10
 const maxOwnAddresses = 64
 
 /**
- * Uses both forms of `setImmediate`, because a fake one may never fire. A test can replace the global at any time, and
- * the import stays fake if fake timers were installed when it was loaded.
+ * Resolves in the next event loop iteration. It races the global `setImmediate` against the imported one, because
+ * either may be a fake timer that never fires. A test can replace the global at any time, and the import stays fake if
+ * fake timers were installed when it was loaded.
  */
 function nextIteration(): Promise<unknown> {
   return Promise.race([immediate(), new Promise((resolve) => setImmediate(resolve))])
 }
 
-/** One TCP connection per peer, reused for all frames in both directions, whichever side dialled it. */
+/**
+ * Maintains one TCP connection per peer. It carries all frames in both directions, regardless of which side opened it.
+ */
 export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   readonly #options: PoolOptions
   readonly #acceptor: Acceptor
-  /** For each incoming connection, the callback that tells the connection limit that its hello has arrived. */
+  /**
+   * For each incoming connection, the callback that tells `ConnectionLimit` that the peer's hello message has arrived.
+   */
   readonly #helloCallbacks = new WeakMap<PeerConnection, () => void>()
-  /** Identifies this pool in its hellos. */
+  /** A random ID that identifies this pool in its hello messages. */
   readonly #instanceId = randomBytes(8).toString('hex')
   #helloSerial = 0
   readonly #links: LinkTable
@@ -92,7 +99,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   readonly #stallDetector: StallDetector
   readonly #inputLimit: InputLimit
   #isCheckingDead = false
-  /** Resolves `close` when the last connection is gone; set once the pool closes. */
+  /** Resolves `close()` when the last connection has closed. Undefined until `close()` is called. */
   #onEmpty: (() => void) | undefined
 
   constructor(options: PoolOptions) {
@@ -147,7 +154,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * Immediately dials all peers in the `keep` list. Resolves when the dials have finished, or after a short timeout.
+   * Immediately dials all peers that were passed to `keep`. Resolves when the dials have finished, or after a short
+   * timeout.
    */
   connectToKeepList(): Promise<void> {
     const links = [...this.#links.all()].filter(({ keepConnected }) => keepConnected)
@@ -186,7 +194,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (link !== undefined) this.#links.remove(link)
   }
 
-  /** Replaces connections that were authenticated by replaced keys or authorities; see {@link Transport.renew}. */
+  /**
+   * Replaces connections that were authenticated with a network key or CA that is no longer in use. See
+   * {@link Transport.renew}.
+   */
   renew(): void {
     const { authenticator } = this.#options
     authenticator?.renew()
@@ -207,7 +218,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     return this.#links.find(name)?.connection
   }
 
-  /** Unsent bytes for a peer. */
+  /** Returns the number of unsent bytes for a peer. */
   backlog(to: string): number {
     return this.#links.find(to)?.backlogBytes ?? 0
   }
@@ -224,7 +235,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     return isUnresponsive || link.failedAtMs > since ? 'failing' : 'none'
   }
 
-  /** See {@link Transport.leadsHere}. */
+  /** See {@link Transport.isOwnAddress}. */
   isOwnAddress(address: string): boolean {
     return this.#ownAddresses.has(address)
   }
@@ -289,8 +300,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * Whether to bypass the input limit. After a stall, all pending input is read immediately, because heartbeats or the
-   * connection's close may be at the end of it.
+   * Whether to bypass the input time budget for a connection. After a stall, all pending input is read immediately,
+   * because heartbeats or the end of the stream may be queued behind it.
    */
   #isRecoveringFromStall({ link }: PeerConnection): boolean {
     return (
@@ -305,7 +316,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#helloCallbacks.get(connection)?.()
     if (!connection.isOutbound) this.#sendHello(connection)
     if (hello.instance === this.#instanceId) {
-      // We dialled ourselves. A socket connected to itself also proves that no process listens on that port.
+      // We connected to ourselves. If the socket is even its own remote end (a TCP self-connect), no process is
+      // listening on that port, so treat it as refused.
       const how = connection.isSelfConnected ? 'refused' : 'unreachable'
       if (dialledLink !== undefined) this.#onDialFailed(dialledLink, how)
       else connection.finish()
@@ -333,7 +345,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#scheduleFlush(link)
     const current = link.connection
     const isSameInstance = current?.hello?.instance === hello.instance
-    // A peer that redials has abandoned the first connection, along with any frames in flight on it.
+    // Distinguish two peers dialing each other at the same time from a reconnect. A peer that reconnects has abandoned
+    // the first connection, along with any frames in flight on it.
     const haveCrossed = connection.isOutbound || performance.now() - link.connectedAtMs < stableConnectionMs
     const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
     if (
@@ -346,8 +359,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (isSameInstance && !isUninterrupted) link.failedAtMs = performance.now()
     if (isSameInstance) current?.finish()
     else current?.destroy()
-    // Cancel our own dial only if its hello hasn't been sent. Otherwise, the peer responds to it, and both sides
-    // compare ranks.
+    // Cancel our own dial only if we haven't sent our hello message on it. Otherwise the peer will respond, and both
+    // sides use `#connectionRank` to decide which connection to keep.
     if (link.dialingConnection !== undefined && link.dialingConnection.sentHelloSerial === undefined) {
       link.dialingConnection.cancelDial()
       link.dialingConnection.link = undefined
@@ -365,9 +378,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * Briefly delays the first write to an incoming connection. If this process was blocked, the dialer may have timed
-   * out and closed the connection, so frames written to it would be lost. That close is read only in the next poll
-   * phase, which falls between these two iterations.
+   * Delays the first write to an incoming connection by two event loop iterations. If this process was blocked, the
+   * other peer may have timed out and closed the connection, so frames written to it would be lost. That close is
+   * detected only in the next poll phase, which falls between the two iterations.
    */
   async #delayFirstWrite(connection: PeerConnection): Promise<void> {
     connection.mayBeAbandoned = true
@@ -379,7 +392,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   frame(connection: PeerConnection, bytes: Uint8Array): void {
     const link = connection.link
-    // The frame follows a rejected hello, or the link was dropped.
+    // Ignore the frame if the peer's hello message was rejected or its link was dropped.
     if (link === undefined || this.#isClosing) return
     this.#options.traffic.framesIn++
     this.#options.handlers.frame(bytes, link.name)
@@ -397,7 +410,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   rejected(connection: PeerConnection, reason: string, cause: RejectionCause): void {
-    // Send our hello anyway, so that a peer from another release learns which version to speak.
+    // Send our hello message anyway, so that a peer from another release learns which protocol version to use.
     if (!connection.isOutbound && connection.isPeer && connection.sentHelloSerial === undefined)
       this.#sendHello(connection)
     this.#reportRejection(connection.remoteAddress, reason, cause)
@@ -457,7 +470,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     connection.sendHello({ instance: this.#instanceId, serial: this.#helloSerial, cluster, name, compress })
   }
 
-  /** Assigns a connection to the link of the peer named in its hello, and returns that link. */
+  /** Assigns a connection to the link of the peer named in its hello message, and returns that link. */
   #assignToLink(connection: PeerConnection, name: string): PeerLink {
     const dialledLink = connection.link
     if (dialledLink?.dialingConnection === connection) dialledLink.dialingConnection = undefined
@@ -465,18 +478,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     link.keepConnected = this.#keepList.has(name)
     connection.link = link
     if (dialledLink === undefined || dialledLink === link) return link
-    // A link in the `keep` list was dialed by peer name, so a different name means that another peer now has that
-    // address.
+    // The peer responded under a different name than we dialed. If we dialed a peer from the `keep` list, another peer
+    // has taken over its address. Otherwise, the address is an alias.
     if (dialledLink.keepConnected) this.#onDialFailed(dialledLink, 'unreachable')
     else this.#links.merge(dialledLink, link)
     return link
   }
 
   /**
-   * Ranks two connections between the same peers, of which the higher one is kept. The rank is the serial in the hello
-   * of the peer with the larger name, so both sides reach the same decision without a message. A later connection
-   * replaces an earlier one. If both sides dial concurrently, the connection dialed by the peer with the smaller name
-   * is kept.
+   * Returns a connection's rank. If two peers have two connections, they keep the one with the higher rank. The rank is
+   * the `serial` in the hello message from the peer whose name sorts higher, so both sides reach the same decision
+   * without negotiating. A later connection replaces an earlier one, and if both sides dial concurrently, the
+   * connection from the peer whose name sorts lower is kept.
    */
   #connectionRank(connection: PeerConnection): number {
     const { hello, sentHelloSerial } = connection
@@ -484,7 +497,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     return this.#options.name > hello.name ? (sentHelloSerial ?? -1) : hello.serial
   }
 
-  /** Replaces an outgoing connection that hasn't received a hello with a new dial. */
+  /** Closes an outgoing connection that hasn't received the peer's hello message yet, and dials again. */
   #redialUnidentified(connection: PeerConnection): void {
     const link = connection.link
     if (link?.dialingConnection === connection) {
@@ -495,8 +508,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * A peer that closes the connection before its hello is probably about to exit, so dial once more to find out. If the
-   * process is gone, the connection is refused. If it is closed again, the peer is rejecting us.
+   * Handles an outgoing connection that closed before the peer's hello message arrived. The peer is probably about to
+   * exit, so dial once more to find out. If its process is gone, the connection is refused. If it is closed again, the
+   * peer is rejecting us.
    */
   #onCloseBeforeHello(link: PeerLink, code: string | undefined): void {
     const isReset = code === undefined || code === 'ECONNRESET' || code === 'EPIPE'
@@ -558,8 +572,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * Flushes the scheduled links. After a stall, it first waits a few iterations to detect closed connections. The wait
-   * is bounded because a busy process stalls repeatedly.
+   * Flushes the scheduled links. After a stall, it first waits up to `iterationsLeft` event loop iterations, so that
+   * closed connections are detected before frames are written to them. The wait is bounded because a busy process
+   * stalls repeatedly.
    */
   #flush(iterationsLeft: number): void {
     if (iterationsLeft > 0 && this.#stallDetector.recovery() !== undefined) {
@@ -591,15 +606,17 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       void this.#replaceDeadConnections(unanswered)
   }
 
-  /** Requests a response on each connection, and dials a replacement for any that is dead. */
+  /**
+   * Pings the peers whose connections have had no response, and dials a replacement for any connection that is dead.
+   */
   async #replaceDeadConnections(unanswered: readonly PeerConnection[]): Promise<void> {
     const { handlers, limits, addresses } = this.#options
     for (const connection of unanswered) {
       const link = connection.link
       if (link !== undefined) handlers.unanswered?.(link.name, connection.unansweredMs)
     }
-    // Most peers simply had nothing to send. Querying the OS is expensive, so do it only after a request has gone
-    // unanswered.
+    // A silent peer usually just had nothing to send. Querying the OS is expensive, so do it only for connections that
+    // haven't responded to a ping either.
     const pinged = unanswered.filter(({ unansweredMs }) => unansweredMs >= limits.pingAfterMs + limits.sweepIntervalMs)
     if (this.#isCheckingDead || pinged.length === 0) return
     this.#isCheckingDead = true
@@ -611,7 +628,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       const isCurrent =
         link?.connection === connection && link.dialingConnection === undefined && connection.unansweredMs > 0
       if (isCurrent) link.failedAtMs = performance.now()
-      // The old connection stays in use until the new one has exchanged hellos.
+      // The old connection stays in use until the new one has completed its handshake.
       if (isCurrent && destination !== undefined && !this.#isClosing) this.#connect(link, destination)
     }
   }

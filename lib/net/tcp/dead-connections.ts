@@ -75,7 +75,7 @@ export function readTcpStatesSync(): ((socket: Socket) => TcpState) | undefined 
   try {
     for (const file of procTcpFiles) table += readFileSync(file, 'latin1')
   } catch {
-    // The table doesn't exist on this system, or doesn't exist for IPv6.
+    // The `/proc` file doesn't exist on this system, or there is none for IPv6.
   }
   if (!/^ *\d+:/m.test(table)) return undefined
   return (socket) => {
@@ -85,7 +85,10 @@ export function readTcpStatesSync(): ((socket: Socket) => TcpState) | undefined 
   }
 }
 
-/** Returns the columns of a socket's row. Only that row is parsed, because a busy server has tens of thousands. */
+/**
+ * Returns the columns of a socket's row in `/proc/self/net/tcp`. Only that row is parsed, because a busy server has
+ * tens of thousands.
+ */
 function findSocketRow({ localAddress, localPort, remoteAddress, remotePort }: Socket, table: string): string[] {
   const at = table.indexOf(
     ` ${formatProcAddress(localAddress, localPort)} ${formatProcAddress(remoteAddress, remotePort)} `,

@@ -9,10 +9,10 @@ import {
   headerBytes,
 } from './frame.js'
 
-/** The size at which a write stops taking more small frames. */
+/** A batch for one socket write stops taking more small frames when it reaches this size. */
 const maxBatchBytes = 256 * 1024
 
-/** The content of one write. */
+/** The data for one socket write. */
 export interface Batch {
   readonly buffers: readonly Uint8Array[]
   /** The total size before compression. */
@@ -36,17 +36,19 @@ interface BulkFrame {
 }
 
 /**
- * The frames waiting to be sent to one peer. Small and bulk frames have separate queues, and a batch takes the small
- * frames first, followed by a single bulk chunk. The caller must limit the queue's size by checking `bytes`.
+ * The frames waiting to be sent to one peer. Small frames and bulk frames (over 64 KiB) have separate queues, and a
+ * batch takes the small frames first, followed by a single chunk of a bulk frame. The caller must limit the queue's
+ * size by checking `bytes`.
  *
- * Frames are compressed only when they are dequeued, because the next connection may lead to an earlier release.
+ * Frames are compressed only when they are dequeued, because after a reconnect, the peer may be running an earlier
+ * release without compression.
  */
 export class FrameQueue {
   /** Bytes to send, headers included. */
   bytes = 0
   /**
-   * The number of small and bulk frames that were dequeued or dropped before the latest batch. `#dequeued` includes
-   * that batch.
+   * The number of small and bulk frames that were dequeued or dropped before the latest batch. `#dequeued` has the same
+   * counts including that batch.
    */
   readonly #dequeuedBeforeBatch = { small: 0, bulk: 0 }
   readonly #dequeued = { small: 0, bulk: 0 }

@@ -2,19 +2,21 @@ import type { RejectionReason } from '../../common/pure/rejection-cause.js'
 import { compress, decompress } from './compression.js'
 
 /**
- * Frames on a byte stream, cut into chunks. Each chunk is a header and its payload:
+ * The framing protocol for TCP. Frames are split into chunks, each of which is a header and its payload:
  *
- *     u32, big endian:  bulk (1 bit) | more (1 bit) | compressed (1 bit) | length (29 bits), then `length` bytes
+ * ```
+ * u32, big endian:  bulk (1 bit) | more (1 bit) | compressed (1 bit) | length (29 bits), then `length` bytes
+ * ```
  *
- * A frame of up to 64 KiB is a single chunk. A larger frame is *bulk*: every chunk except the last has exactly 64 KiB
- * and sets `more`. Single-chunk frames may be sent between the chunks of a bulk frame, so they wait for one chunk at
- * most. Bulk frames follow each other. Their total length is not announced: a receiver allocates only for bytes that
- * have arrived.
+ * A frame of up to 64 KiB is a single chunk. A larger frame is a *bulk* frame: every chunk except the last has exactly
+ * 64 KiB and sets `more`. Single-chunk frames may be sent between the chunks of a bulk frame, so they wait for one
+ * chunk at most. Bulk frames are never interleaved with each other. Their total length isn't sent in advance, so a
+ * receiver allocates memory only for bytes that have arrived.
  *
- * `compressed` is allowed only if the hellos negotiated it. The other rules then apply to the decompressed payload.
- * A header with `more` and `compressed` and length 0 is an acknowledgment; see `compression-window.ts`.
+ * `compressed` is allowed only if the hello messages negotiated it. The other rules then apply to the decompressed
+ * payload. A header with `more` and `compressed` and length 0 is an acknowledgment; see `compression-window.ts`.
  *
- * A header with `more` alone and length 0 ends the stream. It is needed for TLS: after `end()` on a TLS socket,
+ * A header with `more` alone and length 0 ends the stream. It is needed for TLS, because after `end()` on a TLS socket,
  * Node.js 20 loses bytes that are still arriving.
  */
 
@@ -100,15 +102,15 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
 }
 
 /**
- * Decodes frames from a stream that arrives in arbitrary pieces. Memory use is at most `limitBytes` plus one chunk, and
- * at most about twice the decompressed bytes received so far for a frame.
+ * Decodes frames from a stream that arrives in arbitrary pieces. Memory use is at most `maxFrameBytes` plus one chunk,
+ * and at most about twice the decompressed bytes received so far for a frame.
  *
  * A frame that fits within a single `push` is a view of the pushed bytes rather than a copy, so the caller must not
  * reuse them. (Node.js allocates new memory for each read.) Receivers should copy any small frames that they retain,
  * because a view keeps the whole read in memory.
  */
 export class FrameDecoder {
-  /** Largest frame accepted, in bytes. May change between pushes. */
+  /** The maximum size of a frame, in bytes. It may be changed between `push` calls. */
   maxFrameBytes: number
   /** Whether compressed chunks are accepted. May change between chunks. */
   allowsCompression = false
@@ -123,7 +125,7 @@ export class FrameDecoder {
   /** The current chunk's header. While it is incomplete, `#headerBytes` counts the bytes read so far. */
   #header = 0
   #headerBytes = 0
-  /** The payload of the current chunk if it spans several pushes. Grows with the bytes that arrive. */
+  /** The payload of the current chunk, if it spans several `push` calls. It grows as bytes arrive. */
   #partialChunk: Uint8Array | undefined
   #filledBytes = 0
   /** Complete chunks of the current bulk frame. */
@@ -137,7 +139,6 @@ export class FrameDecoder {
     this.#onAck = ack
   }
 
-  /** Whether a frame is incomplete. */
   get hasPartialFrame(): boolean {
     return this.#headerBytes > 0 || this.#partialChunk !== undefined || this.#bulkChunks.length > 0
   }

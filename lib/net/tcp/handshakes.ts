@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import { createServer, type SecureContextOptions, type Server, type TLSSocket, type TlsOptions } from 'node:tls'
 import { type HandshakeHandlers, tlsErrorCode } from '../auth/authenticator.js'
 
-/** The server side of TLS handshakes, on sockets that another server has accepted. */
+/** Performs the server side of TLS handshakes, on sockets that a plain TCP server has accepted. */
 export class TlsHandshakes {
   /** A TLS server that never listens. `start` passes connections to it. */
   readonly #server: Server

@@ -6,38 +6,44 @@ import { preamble } from './sniff.js'
 
 const protocolVersion = versions.hello[1]
 
-/** Largest hello accepted, in bytes. */
+/** Maximum size of a hello message, in bytes. */
 export const maxHelloBytes = 2_048
 
-/** Serials wrap around at this value. */
+/** The `serial` of hello messages wraps around at this value. */
 export const helloSerialModulus = 2 ** 30
 
 /**
- * The first frame in each direction of a connection.
+ * The hello message, which is the first frame that each side sends on a connection.
  *
- *     u8 version, 8 bytes instance, compress (2 bits) | serial (30 bits), u16 length and cluster, u16 length and name
+ * ```
+ * u8 version, 8 bytes instance, compress (2 bits) | serial (30 bits), u16 length and cluster, u16 length and name
+ * ```
  *
- * Nothing can be appended while 1.0.0 is supported, because that release rejects a longer hello. `compress` therefore
- * uses the top bits of the serial, which earlier releases count up from 0 and compare only within one instance.
- * Receivers also accept it as a byte after the name, and ignore any bytes after that.
+ * No fields can be appended while 1.0.0 is supported, because that release rejects a longer message. `compress`
+ * therefore uses the top bits of `serial`, which is safe because earlier releases count `serial` up from 0 and compare
+ * it only within one `instance`. Receivers also accept `compress` as a byte after the name, and ignore any bytes after
+ * that.
  */
 export interface Hello {
   /** A random ID of 16 hexadecimal digits that identifies the sender's connection pool. */
   readonly instance: string
-  /** Increases with every hello of the instance, modulo `serialLimit`. */
+  /** A sequence number that increases with every hello message that this pool sends, modulo `helloSerialModulus`. */
   readonly serial: number
   readonly cluster: string
-  /** The address that other peers dial. */
+  /** The sender's name, which is the address that other peers connect to. */
   readonly name: string
   /** The sender's `compress` option. It is `false` for releases that don't support compression. */
   readonly compress?: boolean | undefined
 }
 
-/** The values of `compress`, indexed by its two bits. Earlier releases would need 2³¹ hellos to reach the last two. */
+/**
+ * Maps the top two bits of `serial` to the `compress` option. Earlier releases use these bits for counting, but would
+ * need 2³¹ connections to reach the values that allow compression.
+ */
 const compressByBits = [false, false, undefined, true]
 const compressByByte = [false, undefined, true]
 
-/** Encodes the first bytes of a connection: the preamble, and the hello as a frame. */
+/** Encodes the first bytes of a connection: the preamble, followed by the hello message as a frame. */
 export function encodeHello(hello: Hello): Uint8Array {
   const cluster = Buffer.from(hello.cluster)
   const name = Buffer.from(hello.name)
@@ -54,7 +60,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   return bytes
 }
 
-/** Decodes the frame with the peer's hello, or returns the reason if it is invalid. Never throws. */
+/** Decodes a peer's hello message, or returns a rejection reason if it is invalid. Never throws. */
 export function decodeHello(frame: Uint8Array): Hello | RejectionReason {
   const bytes = Buffer.from(frame.buffer, frame.byteOffset, frame.byteLength)
   if (bytes[0] !== protocolVersion) {

@@ -14,10 +14,16 @@ interface IterationBudget {
   spentMs: number
 }
 
-/** A read smaller than this has emptied the OS buffer, so it needs no limit. TLS delivers up to 16 KiB at a time. */
+/**
+ * Only reads of at least this size are subject to the time budget, because a smaller read has emptied the OS buffer.
+ * TLS delivers up to 16 KiB at a time.
+ */
 export const largeReadBytes = 8 << 10
 
-/** A read of 64 KiB can hold thousands of small entries, so the time is checked after each piece. */
+/**
+ * A read is processed in pieces of this size, with a time check after each, because 64 KiB can hold thousands of small
+ * entries.
+ */
 const pieceBytes = 16 << 10
 
 /**
@@ -27,8 +33,8 @@ const pieceBytes = 16 << 10
 const busyInputRatio = 1 / 4
 
 /**
- * If input exceeds its budget by this factor, it skips a whole event loop iteration. Code can be that slow the first
- * time it runs.
+ * If input processing exceeds its time budget by this factor, reading pauses for a whole event loop iteration. This can
+ * happen when code runs for the first time.
  */
 const overrunFactor = 2
 
@@ -41,7 +47,9 @@ export class InputLimit {
   readonly #baseBudgetMs: number
   readonly #now: () => number
   readonly #pausedSockets = new Set<Pausable>()
-  /** The time spent on other work in the previous iteration, or 0 if input didn't have to wait in it. */
+  /**
+   * The time spent on work other than input in the previous event loop iteration, or 0 if no socket was paused in it.
+   */
   #otherWorkMs = 0
   /** The current iteration's budget, which is undefined until its first read. */
   #budget: IterationBudget | undefined
@@ -75,9 +83,9 @@ export class InputLimit {
   }
 
   /**
-   * Map listeners run in a microtask after the read, and a whole compressed read would give them up to eight times as
-   * many entries in one batch. They therefore run after each decompressed piece, and their time is charged to the input
-   * budget.
+   * Resumes a socket after the shared map listeners for its last piece have run, and charges their time to the input
+   * budget. These listeners run in a microtask, and without this pause, a compressed read would give them up to eight
+   * times as many entries in one batch.
    */
   #resumeAfterListeners(socket: Pausable, budget: IterationBudget): void {
     const before = this.#now()

@@ -6,9 +6,9 @@ import type { Traffic } from '../transport.js'
 export class LinkTable {
   readonly #limits: SocketLimits
   readonly #traffic: Traffic
-  /** The links by peer name or, until the peer's hello arrives, by the dialed address. */
+  /** The links by peer name or, until the peer's hello message arrives, by the dialed address. */
   readonly #links = new Map<string, PeerLink>()
-  /** Other addresses of a peer. An entry lasts as long as its link. */
+  /** Maps a peer's other addresses to its link. An alias is removed along with the link. */
   readonly #aliases = new Map<string, PeerLink>()
 
   constructor(limits: SocketLimits, traffic: Traffic) {

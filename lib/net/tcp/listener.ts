@@ -1,9 +1,12 @@
 import type { Server } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 
-/** An event loop iteration this short leaves little time for a connection to arrive unnoticed. */
+/**
+ * An event loop iteration shorter than this is a safe moment to close the port, because a connection is unlikely to
+ * have arrived during it.
+ */
 const shortIterationMs = 0.2
-/** How long to wait for a short iteration without a new connection. */
+/** How long {@link closeWhenQuiet} waits for a short event loop iteration without a new connection. */
 const maxQuietWaitMs = 250
 /** After `maxQuietWaitMs`, how long to wait for an iteration of any length without a new connection. */
 const maxBusyWaitMs = 1_000

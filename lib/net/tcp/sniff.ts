@@ -2,8 +2,8 @@
 export type SniffedProtocol = 'peer' | 'tls' | 'http' | 'unknown'
 
 /**
- * The first bytes that a peer sends. The first byte is neither a letter nor a TLS record type. The last one is a line
- * feed, to detect connections that convert line ends.
+ * The first bytes that a peer sends. The first byte is neither a letter nor a TLS record type, so it can't be mistaken
+ * for HTTP or TLS. The last one is a line feed, to detect connections that convert line endings.
  */
 export const preamble: Uint8Array = Uint8Array.of(0x89, ...Buffer.from('TELEPA\n'))
 
@@ -20,7 +20,10 @@ const httpMethodPrefixes = [
   'PRI ',
 ]
 
-/** Detects a protocol; undefined if more bytes are needed. Eight bytes are always enough. */
+/**
+ * Detects a connection's protocol from its first bytes, or returns undefined if more are needed. Eight bytes are always
+ * enough.
+ */
 export function sniffProtocol(bytes: Uint8Array): SniffedProtocol | undefined {
   const first = Buffer.from(bytes.buffer, bytes.byteOffset, Math.min(bytes.length, preamble.length))
   if (first.length === 0) return undefined

@@ -18,18 +18,21 @@ const log = createDebug('telepathine:netcluster')
 
 /** The version of the protocol between agents and servers. */
 export const protocol = 1
-/** Timeout for receiving an agent's hello. */
+/** How long to wait for an agent's `hello` frame after it connects. */
 const helloTimeoutMs = 5_000
-/** The server stops reading from an agent while more than this many of its bytes are unacknowledged. */
+/** The server stops reading from an agent while more than this many bytes from that agent are unacknowledged. */
 const maxUnackedBytes = 1024 * 1024
 /** An agent that reads nothing for this long is considered stalled, and no longer applies backpressure to others. */
 const stallTimeoutMs = 1_000
-/** Maximum backlog for a stalled agent. Messages beyond that are dropped, and the agent is told how many it missed. */
+/**
+ * Maximum number of bytes to buffer for a stalled agent. Additional messages are dropped, and the agent is told how
+ * many it missed.
+ */
 const maxBacklogBytes = 16 * 1024 * 1024
 
 /** Handles the events of an {@link AgentConnection}. */
 export interface AgentConnectionHandlers {
-  /** Called when the agent has sent a valid hello. */
+  /** Called when the agent has sent a valid `hello` frame. */
   onJoin(agent: AgentConnection): void
   /** Called with messages from the agent, in the order in which they were emitted. */
   onMessages(agent: AgentConnection, messages: readonly Uint8Array[]): void
@@ -62,7 +65,9 @@ export interface ClientInfo {
 interface PendingWrite {
   release: (() => void) | undefined
   readonly bytes: number
-  /** The number of messages that this write contains or reports as missed. */
+  /**
+   * The number of messages in this write or, for a `missed` frame, the number of messages that it reports as missed.
+   */
   readonly messages: number
 }
 
@@ -79,19 +84,25 @@ interface PendingWrite {
 export class AgentConnection implements BatchTarget {
   readonly uuid = randomUUID()
   readonly channel: string
-  /** Resolves once the connection has closed, and its count file has been either removed or left for the agent. */
+  /**
+   * Resolves once the connection has closed, and its {@link MessageCountFile} has been either deleted or left for the
+   * agent to read.
+   */
   readonly closed: Promise<void>
   readonly #socket: Socket
   readonly #handlers: AgentConnectionHandlers
   readonly #decoder = new FrameDecoder(maxFrameBytes, (frame) => this.#handleFrame(frame))
   readonly #connectedAt = new Date()
   readonly #socketdir: string | undefined
-  /** Undefined if the agent is on a release that doesn't read count files. */
+  /**
+   * Lets the agent count the messages it missed if the server dies. Undefined if the agent's release doesn't support
+   * this.
+   */
   #countFile: MessageCountFile | undefined
   #pid = 0
   #hasJoined = false
   #protocolError: string | undefined
-  /** Enforces the hello timeout at first, and detects stalls after that. */
+  /** The timeout for the agent's `hello` frame. After the handshake, it is the timer that detects a stalled agent. */
   #timer: NodeJS.Timeout
   /** The messages decoded so far from the current chunk of input. */
   #decodedMessages: Uint8Array[] = []
@@ -101,7 +112,8 @@ export class AgentConnection implements BatchTarget {
   /** The total number of messages addressed to the agent, including missed messages and responses. */
   #totalMessages = 0
   /**
-   * The number of messages that haven't been flushed to the operating system, either as messages or as a missed count.
+   * The number of messages for the agent that haven't been flushed to the operating system. A dropped message is
+   * included until the `missed` frame that reports it has been flushed.
    */
   #unflushedMessages = 0
   /** Writes that haven't been flushed to the operating system yet. */
@@ -112,7 +124,7 @@ export class AgentConnection implements BatchTarget {
   #unreportedMisses = 0
   /** The number of bytes from the agent that receivers haven't accepted yet. */
   #unacknowledgedBytes = 0
-  /** The agent's batches that haven't been counted as delivered yet, oldest first. */
+  /** The batches received from the agent that can't be acknowledged yet, oldest first. */
   readonly #unacknowledgedBatches: { readonly messages: number; isDelivered: boolean }[] = []
   /** The number of delivered messages that still need to be acknowledged. */
   #deliveredMessages = 0
@@ -228,7 +240,10 @@ export class AgentConnection implements BatchTarget {
     this.#handlers.onMessages(this, messages)
   }
 
-  /** Counts messages as unacknowledged, and returns a function to call once all receivers have accepted them. */
+  /**
+   * Records messages from the agent as unacknowledged, which may pause reading. Returns a function to call once all
+   * receivers have accepted them.
+   */
   track(messages: readonly Uint8Array[]): () => void {
     const bytes = messages.reduce((sum, message) => sum + message.length, 0)
     this.#unacknowledgedBytes += bytes
@@ -239,7 +254,7 @@ export class AgentConnection implements BatchTarget {
       this.#unacknowledgedBytes -= bytes
       if (this.#unacknowledgedBytes <= maxUnackedBytes / 2) this.#socket.resume()
       batch.isDelivered = true
-      // Acknowledgments are cumulative, so a later batch that had faster receivers must wait for earlier ones.
+      // Acknowledgments are cumulative, so a batch that was delivered early must wait for the batches before it.
       while (this.#unacknowledgedBatches[0]?.isDelivered === true)
         this.#deliveredMessages += this.#unacknowledgedBatches.shift()!.messages
       this.#endIfSettled()
@@ -249,7 +264,10 @@ export class AgentConnection implements BatchTarget {
     }
   }
 
-  /** Acknowledges all delivered messages with a single count, and runs again once that count has been written. */
+  /**
+   * Sends one `acknowledged` frame for all delivered messages. Once that frame has been written, it runs again for any
+   * messages delivered in the meantime.
+   */
   #sendAcknowledgment(): void {
     const count = this.#deliveredMessages
     this.#isAcknowledging = count > 0 && this.#socket.writable
@@ -310,7 +328,7 @@ export class AgentConnection implements BatchTarget {
     this.#send(encodeCount(frameKinds.missed, misses), misses)
   }
 
-  /** Releases all pending batches, so that their senders no longer wait for this agent. */
+  /** Marks the agent as stalled, and releases its pending batches so that their senders no longer wait for it. */
   #markStalled(): void {
     if (this.#pendingWrites.length === 0 || this.#socket.destroyed) return
     this.#isStalled = true

@@ -22,7 +22,10 @@ const maxRetryDelayMs = 250
 const reconnectHoldMs = 2 * maxRetryDelayMs
 /** A server that is down for longer than this isn't just restarting, so a warning is reported. */
 const reportDownAfterMs = 3_000
-/** Maximum number of unacknowledged bytes. If the server dies, it is unknown whether they were delivered. */
+/**
+ * Maximum number of bytes sent to the server but not yet acknowledged. If the server dies, there is no way to know
+ * whether they were delivered.
+ */
 const maxUnackedBytes = 1024 * 1024
 /** The backlog size, in bytes, above which the sender should pause. */
 const highWaterBytes = 1024 * 1024
@@ -58,13 +61,13 @@ export class PersistentConnection {
   #hasConnected = false
   /** Whether `close` has been called. Buffered messages are still sent, but incoming ones are ignored. */
   #isClosing = false
-  /** Whether the `connected` handler has been called for the current connection. */
+  /** Whether the `onConnect` handler has been called for the current connection. */
   #isConnectReported = false
   /** Whether the server has announced on the current connection that it is shutting down. */
   #isServerClosing = false
   /** The number of messages on the current connection that either arrived or were reported as missed. */
   #accountedMessages = 0
-  /** Whether `send` has returned false and the `drained` handler hasn't been called since. */
+  /** Whether `send` has returned false and the `onDrain` handler hasn't been called since. */
   #needsDrain = false
   #isFlushScheduled = false
   /** Whether outgoing messages are being held so that other agents can reconnect. */
@@ -138,8 +141,9 @@ export class PersistentConnection {
   }
 
   /**
-   * Closes the connection once all messages have been acknowledged, or after 2 s. During that time, a lost connection
-   * is still reestablished, but an initial connection attempt is cancelled. No more messages are received.
+   * Closes the connection once all messages have been acknowledged, or after 2 s. If the connection drops during that
+   * time, it still reconnects, but a pending initial connection attempt is cancelled. Incoming messages are ignored
+   * from now on.
    */
   async close(): Promise<void> {
     this.#isClosing = true

@@ -10,7 +10,7 @@ export interface Beacon {
   readonly session: string
 }
 
-/** Larger datagrams are ignored. */
+/** Maximum size of a beacon, in bytes. Larger datagrams are ignored. */
 const maxBeaconBytes = 1_024
 const plainMagic = Buffer.from('NCB0')
 const encryptedMagic = Buffer.from('NCB1')

@@ -25,7 +25,7 @@ export class Channel {
   readonly #server: Server
   /** The connected agents, keyed by UUID. Bounded by {@link maxAgents}. */
   readonly agents = new Map<string, AgentConnection>()
-  /** All connections, including those that haven't sent a hello yet. */
+  /** All connections, including those that haven't completed the handshake yet. */
   readonly #connections = new Set<AgentConnection>()
   readonly #onError: ChannelHandlers['onError']
   #isActive = false

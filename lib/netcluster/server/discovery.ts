@@ -41,7 +41,10 @@ export class MulticastDiscovery {
   readonly #options: DiscoveryOptions
   readonly #codec: BeaconCodec
   readonly #socket: Socket
-  /** The IDs of known sessions. Bounded by {@link maxDiscoveredServers}, with the oldest evicted first. */
+  /**
+   * The session IDs from the beacons seen so far, used to recognize new servers. Bounded by
+   * {@link maxDiscoveredServers}, with the oldest evicted first.
+   */
   readonly #sessions = new Set<string>()
   /**
    * The discovered addresses. Bounded by {@link maxDiscoveredServers}, but additional servers can still connect to this

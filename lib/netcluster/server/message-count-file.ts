@@ -9,11 +9,12 @@ const log = createDebug('telepathine:netcluster')
 const countBytes = 6
 
 /**
- * A file next to the sockets that records how many messages the server has had for one connection.
+ * A file in the socket directory that records how many messages the server has addressed to one agent connection, so
+ * that the agent can count the ones it missed.
  *
- * A full socket can't carry the number of messages queued behind it, and a killed server can't send that number later.
- * The server therefore writes the count to this file whenever the socket doesn't accept a message. When the connection
- * closes, the agent compares it with its own count. Windows has no socket directory, so it has no count files either.
+ * The server can't send this number over a full socket, and can't send it later if it is killed. It therefore writes
+ * the count to this file whenever a message has to be buffered or dropped. When the connection closes, the agent
+ * compares the file with its own count. Windows has no socket directory, so it has no count files either.
  */
 export class MessageCountFile {
   readonly #path: string

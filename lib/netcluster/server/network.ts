@@ -18,24 +18,30 @@ import { reportLostMessages } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** The key under which a server publishes its session. */
+/** The per-peer key under which a server publishes its {@link ServerSession}. */
 const sessionKey = 'netcluster:session'
 /** The key under which a server publishes its session ID and the number of messages that it has sent. */
 const sentCountKey = 'netcluster:sent'
 /**
- * Followed by the name of a welcomed server. The value is that server's session ID, and the number of messages sent
- * before the welcome.
+ * Prefix of the keys that a server publishes when it discovers another server, followed by that server's name. The
+ * value is the other server's session ID, and the number of messages that this server had sent until then.
  */
 const welcomeKeyPrefix = 'netcluster:welcomed:'
 const welcomeEvent = 'netcluster:welcome'
 const batchEvent = 'netcluster:batch'
 /** The TTL of an event. Events lost in transit can be recovered until it expires. */
 const eventTtlMs = 20_000
-/** How long startup waits for a welcome from another server. */
+/** How long a starting server waits for a welcome message, which confirms that another server has discovered it. */
 const welcomeTimeoutMs = 2_000
-/** The delay before the message count is published after a batch, and before a rejected write is retried. */
+/**
+ * How long to wait before publishing the sent message count after a batch, and before retrying a write that the peer
+ * rejected.
+ */
 const publishDelayMs = 100
-/** Maximum number of forgotten servers whose counts are kept, in case they were only partitioned. */
+/**
+ * Maximum number of forgotten (long-departed) servers whose message counts are kept, in case they were only cut off by
+ * a network partition.
+ */
 const maxForgottenServers = 1_024
 /** Maximum size of a batch, which allows for the largest message plus others that arrived with it. */
 const maxBatchBytes = maxFrameBytes + 1024 * 1024
@@ -56,12 +62,13 @@ type MessageCount = readonly [session: string, messages: number]
  * as one event. Received messages go only to local agents and never back to the network, so they can't loop.
  *
  * A new peer also receives the events from the last few seconds, which would deliver messages twice to a restarted
- * server's agents. Each server therefore sends a welcome event when it discovers a new session, and the new server
- * ignores that sender's earlier events. No welcome is needed from a server that started later, because all of its
- * messages are new.
+ * server's agents. Each server therefore sends a welcome message when it discovers a new run (session) of another
+ * server, and the new server ignores that sender's earlier events. No welcome message is needed from a server that
+ * started later, because all of its messages are new.
  *
- * Events can expire or be dropped by limits, so a server also publishes its welcomes and its message count as keys,
- * which always arrive, and in order with the events. The receiver detects losses by comparing that count with its own.
+ * Events can expire or be dropped by limits, so a server also publishes its welcome messages and its sent message count
+ * as keys, which always arrive, and in order with the events. The receiver detects losses by comparing that count with
+ * the number of messages it received.
  */
 export class ServerNetwork implements BatchTarget {
   readonly #settings: ServerSettings
@@ -73,11 +80,17 @@ export class ServerNetwork implements BatchTarget {
   readonly #servers = new Map<string, RemoteServer>()
   /** Servers whose peers have been forgotten, keyed by session ID. Bounded by {@link maxForgottenServers}. */
   readonly #forgottenServers = new Map<string, RemoteServer>()
-  /** Welcomes that the local peer hasn't accepted for sending yet, keyed by the recipient's peer name. */
+  /**
+   * Welcome messages that haven't been sent yet, for example because this peer was overloaded, keyed by the recipient's
+   * peer name.
+   */
   readonly #pendingWelcomes = new Map<string, MessageCount>()
-  /** Batches that have been sent, but are retained until the peer drains, to apply backpressure. */
+  /**
+   * Batches that have been sent, but aren't released until the peer emits `drain`. This applies backpressure to the
+   * agents that sent them.
+   */
   readonly #retainedBatches: MessageBatch[] = []
-  /** The number of messages that the peer rejected and that haven't been reported yet. */
+  /** The number of messages that the local peer failed to send, and that haven't been reported as lost yet. */
   #unreportedLosses = 0
   #lossCause: unknown
   /** The total number of messages passed to the network, including lost ones. */
@@ -185,14 +198,20 @@ export class ServerNetwork implements BatchTarget {
     }
   }
 
-  /** Resolves once another server has welcomed this one, or after 2 s. Resolves immediately if there are no seeds. */
+  /**
+   * Resolves once another server has sent this one a welcome message, or after 2 s. Resolves immediately if there are
+   * no seeds.
+   */
   async waitForWelcome(): Promise<void> {
     const isAlone = this.#settings.seeds.every((seed) => normalizeAddress(seed) === this.#peer.name)
     if (isAlone || [...this.#servers.values()].some((server) => server.hasWelcomed)) return
     await raceTimeout(refSystemTimers, welcomeTimeoutMs, new Promise<void>((done) => (this.#onWelcome = done)))
   }
 
-  /** Sends a welcome if another server has published a new session. */
+  /**
+   * Handles another server's published session. If the session is new, starts tracking that server and sends it a
+   * welcome message, which marks where its stream of messages from this server starts.
+   */
   #welcomeNewSession(name: string, session: unknown): void {
     if (!isServerSession(session) || this.#servers.get(name)?.session.id === session.id) return
     const port = getPeerPort(this.#peer)
@@ -236,7 +255,7 @@ export class ServerNetwork implements BatchTarget {
     this.#reportUnsentMessages()
   }
 
-  /** Runs a write. If the peer rejects it, schedules another publish and returns false. */
+  /** Calls `write`, which writes to the local peer. If it throws, schedules a retry and returns false. */
   #tryToWrite(write: () => unknown): boolean {
     try {
       write()

@@ -18,8 +18,8 @@ export class RemoteServer {
   readonly session: ServerSession
   #hasWelcomed = false
   /**
-   * The number of the other server's messages that predate its welcome, have arrived, or were reported as missed.
-   * Undefined while it is unknown.
+   * The number of the other server's messages that are accounted for: sent before it discovered this server, received,
+   * or already reported as missed. Undefined while that is unknown.
    */
   #accountedMessages: number | undefined
   readonly #startedLater: boolean
@@ -31,18 +31,22 @@ export class RemoteServer {
     if (this.#startedLater) this.#accountedMessages = 0
   }
 
-  /** Whether the other server has welcomed this server. */
+  /** Whether the other server has sent a welcome message, which confirms that it has discovered this server. */
   get hasWelcomed(): boolean {
     return this.#hasWelcomed
   }
 
-  /** Whether any message that arrives from the other server from now on was sent after this server started. */
+  /**
+   * Whether messages arriving from the other server were sent after this server started, rather than being replays of
+   * earlier ones.
+   */
   get areMessagesCurrent(): boolean {
     return this.#startedLater || this.#hasWelcomed
   }
 
   /**
-   * Records the other server's welcome. `sent` is the number of messages that it had sent before, if it counts them.
+   * Records the other server's welcome message. `sent` is the number of messages that it had sent until then, or
+   * undefined if that isn't included.
    */
   recordWelcome(sent: number | undefined): void {
     this.#hasWelcomed = true
@@ -54,7 +58,8 @@ export class RemoteServer {
   }
 
   /**
-   * Given the total number of messages that the other server has sent, returns how many are newly known to be missed.
+   * Returns the number of messages from the other server that have been missed since the last call. `sent` is the total
+   * number that it has sent.
    */
   takeMissedCount(sent: number): number {
     if (this.#accountedMessages === undefined || sent <= this.#accountedMessages) return 0

@@ -8,14 +8,17 @@ import { protocol } from '../agent/agent-connection.js'
 import { encodeFrames } from './message-batch.js'
 import { decodeCount, decodeHandshake, encodeHandshake, maxFrameBytes, frameKinds } from '../packet.js'
 
-/** Timeout for the server's response to the hello. */
+/** How long to wait for the server's `welcome` frame, which completes the handshake. */
 const welcomeTimeoutMs = 5_000
 
 /** Handles the events of a {@link ServerConnection}. */
 export interface ServerConnectionHandlers {
   /** Called for each incoming message. */
   onMessage(frame: Uint8Array): void
-  /** Called with the number of messages that the server has delivered, counting from the oldest unacknowledged one. */
+  /**
+   * Called when the server acknowledges that it has delivered this agent's oldest unacknowledged messages, with their
+   * number.
+   */
   onAcknowledged(messages: number): void
   /** Called with the number of messages that the server dropped because this agent was too slow. */
   onMissed(messages: number): void

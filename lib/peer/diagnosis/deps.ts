@@ -24,7 +24,7 @@ export interface CheckDeps {
   }
 }
 
-/** A condition that is checked every second is cleared once it hasn't been seen for this long. */
+/** The TTL for problems that are checked every second. Such a problem clears once it hasn't been seen for this long. */
 export const conditionTtlMs = 3_000
 
 /** Formats a list, showing only its first few items: `a, b, c and 2 more`. */

@@ -22,7 +22,7 @@ export function checkDescriptors({ transport, problems }: CheckDeps): void {
   if (code !== undefined) problems.report({ kind: 'limit', subject, ...explanations[code] }, problemTtlMs)
 }
 
-/** Finds the report of {@link checkDescriptors} among a peer's problems. */
+/** Returns the problem that {@link checkDescriptors} reports, if it is in the list. */
 export function findDescriptorShortage(problems: readonly Problem[]): Problem | undefined {
   return problems.find((problem) => problem.kind === 'limit' && problem.subject === subject)
 }

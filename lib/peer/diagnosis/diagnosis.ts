@@ -18,9 +18,9 @@ import { StalledReplicationCheck } from './stalled-replication.js'
 /** The dependencies of {@link Diagnosis}. */
 export interface DiagnosisDeps extends CheckDeps {
   readonly coalescer: TimerCoalescer
-  /** False for a simulated peer. */
+  /** Whether the peer runs on the real clock. False for a simulated peer. */
   readonly isReal: boolean
-  /** See `PeerPort.advertise`. */
+  /** Publishes a value about this peer to all other peers. See `PeerPort.advertise`. */
   advertise(name: string, value: Uint8Array | undefined): boolean
 }
 
@@ -36,8 +36,8 @@ interface Checks {
 
 const checkIntervalMs = 1_000
 /**
- * A gap this long between checks or heartbeats indicates a stall of about two seconds, which is enough for other peers
- * to suspect this one.
+ * A gap this long between checks or heartbeats means that the process stalled for about two seconds, which is enough
+ * for other peers to suspect it of having failed.
  */
 const stallThresholdMs = 2_500
 /** The time allowed after a stall for reading the datagrams that queued up in the socket. */
@@ -50,9 +50,9 @@ export class Diagnosis {
   readonly #remoteProblems = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
   #isAdvertised = false
-  /** The subjects of the warnings that were printed. */
+  /** The `subject` of each warning that has been printed, so that none is printed twice. */
   readonly #printedWarnings = new Set<string>()
-  /** Set while the peer runs. */
+  /** The diagnostic checks, or undefined while the peer isn't running. */
   #checks: Checks | undefined
   #cancelTimer: (() => void) | undefined
   #nextCheckAt = Infinity
@@ -72,7 +72,10 @@ export class Diagnosis {
     return reported && (state === 'alive' || state === 'suspect') ? reported : []
   }
 
-  /** Whether a local stall explains a rejection, because the datagram went stale in the socket buffer. */
+  /**
+   * Whether a datagram that was rejected for its timestamp probably went stale in the socket buffer while this process
+   * was stalled. If so, it doesn't indicate clock skew.
+   */
   isCausedByStall(cause: RejectionCause): boolean {
     if (cause !== 'security:clock') return false
     const now = this.#deps.clock.now()
@@ -103,7 +106,8 @@ export class Diagnosis {
     this.#checks = undefined
     problems.isEnabled = false
     problems.clear()
-    // Publishes the empty list, because the local log survives a shutdown and would show old problems after a restart.
+    // Publish the now empty problem list, because the local log survives a shutdown and would show old problems after a
+    // restart.
     this.#publishProblems()
     this.#remoteProblems.clear()
   }
@@ -125,7 +129,7 @@ export class Diagnosis {
     this.#checks?.paths.probe(peer)
   }
 
-  /** Called when either side has rejected a message or connection. */
+  /** Called when this peer or a remote peer has rejected a message or connection. */
   rejected(address: string, reason: string, cause: RejectionCause): void {
     this.#checks?.seeds.onRejected(address, reason)
     if ((cause === 'blocked' || cause === 'security:closed') && this.#lacksDescriptors(address)) return
@@ -168,7 +172,8 @@ export class Diagnosis {
     const { clock, coalescer } = this.#deps
     const now = clock.now()
     this.#checkedAt = now
-    // Checks keep a fixed rhythm even if one runs a little early or late, because they measure time in intervals.
+    // Keep a fixed schedule even if a check runs a little early or late, because the checks assume that exactly
+    // `checkIntervalMs` has elapsed.
     this.#nextCheckAt =
       (Math.abs(now - this.#nextCheckAt) < checkIntervalMs / 2 ? this.#nextCheckAt : now) + checkIntervalMs
     this.#cancelTimer = coalescer.after(this.#nextCheckAt - now, () => this.#check())
@@ -181,8 +186,8 @@ export class Diagnosis {
     const checks = this.#checks
     this.#scheduleCheck()
     if (inactiveMs >= stallThresholdMs) {
-      // Skip the other checks, which would blame the network for input that this process hasn't read yet. Missed events
-      // are still checked, because a process that keeps stalling may never reach the other branch.
+      // After a stall, skip most checks, which would blame the network for input that this process hasn't read yet.
+      // Missed events are still checked, because a process that keeps stalling may never reach the `else` branch.
       if (problems.counts.stall > 0) checks?.missed.check()
       this.#reportStall(inactiveMs, now)
     } else {
@@ -199,7 +204,10 @@ export class Diagnosis {
     this.#publishProblems()
   }
 
-  /** Prints why the peer can't connect. Metrics and the dashboard already show that as a problem. */
+  /**
+   * If there is no logger, prints a process warning that explains why the peer can't connect. It isn't recorded as a
+   * problem, because metrics and the dashboard already show the cause as one.
+   */
   #warnWithoutLogger(): void {
     if (!this.#deps.isReal || this.#deps.problems.hasLogger) return
     const shortage = findDescriptorShortage(this.#deps.problems.active)
@@ -222,7 +230,8 @@ export class Diagnosis {
     problems.extendAll(inactiveMs)
     problems.report({
       kind: 'stall',
-      // The subject names the order of magnitude, so that a much longer stall is reported as a new problem.
+      // Problems are deduplicated by `subject`. It contains the order of magnitude, so that a much longer stall is
+      // reported as a new problem.
       subject: `from ${4 ** Math.floor(Math.log2(seconds) / 2)} s`,
       cause: `this process stood still for about ${seconds} s`,
       remedy:

@@ -51,7 +51,8 @@ export class LimitCheck {
     const state = used < reachedRatio * limit ? 'near' : 'reached'
     const cause = `the limit ${option} is ${state}: ${used} of ${limit}`
     const { problems } = this.#deps
-    // After "near", "reached" needs its own subject to be logged. The original problem stays active too.
+    // Problems are deduplicated by `subject`, so a limit that was reported as near needs a second subject to be logged
+    // again as reached. Both problems stay active.
     const subject = state === 'reached' && this.#nearLimit.has(option) ? `${option} reached` : option
     if (state === 'near') this.#nearLimit.add(option)
     for (const each of new Set([option, subject])) {

@@ -2,12 +2,16 @@ import { isLoopback, parseAddress } from '../../net/address/address.js'
 import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
 
 /**
- * Heartbeat intervals without a UDP response from an observer before UDP is reported blocked. The threshold is higher
- * while other datagrams are arriving, because a recovered path is only retried on every tenth heartbeat.
+ * UDP is reported as blocked after this many heartbeat intervals without a UDP response from an observer.
+ * `heartbeatsIfUDPSilent` applies if no datagrams arrive at all. Otherwise the higher `heartbeatsIfUDPActive` applies,
+ * because a failed UDP path is only retried on every tenth heartbeat.
  */
 const heartbeatsIfUDPSilent = 30
 const heartbeatsIfUDPActive = 150
-/** The minimum wait before reporting blocked UDP. By then, any dials that could reveal a wrong address are done. */
+/**
+ * The minimum delay before blocked UDP is reported. It leaves time for test connections to reveal a wrong address
+ * instead.
+ */
 const minReportDelayMs = 15_000
 /**
  * A peer is reported as unreachable after this many failed dials, `retryDelayMs` apart. By then, a crashed peer has
@@ -15,11 +19,14 @@ const minReportDelayMs = 15_000
  */
 const minFailures = 2
 const retryDelayMs = 4_000
-/** If UDP is disabled, a peer is dialed once it has been an observer for this long. */
+/**
+ * If UDP is disabled, a peer's address is tested with a connection attempt once that peer has been an observer for this
+ * long.
+ */
 const observerDialAfterMs = 10_000
 const maxProbes = 8
 
-/** The state of the test dials to a live peer whose address may be wrong. */
+/** Tracks the test connections to a live peer whose address may be wrong. */
 interface AddressProbe {
   failures: number
   /** When the next dial is due, or Infinity while one is in flight. */
@@ -28,9 +35,9 @@ interface AddressProbe {
 
 /**
  * Detects blocked UDP and unreachable addresses. In both cases, datagrams get no response while a connection opened by
- * the other side still works, so the address is dialed to distinguish them.
+ * the other side still works, so this check connects to the address to distinguish them.
  *
- * Only other peers can see that an address is wrong. The peer with that address learns of it from their reports.
+ * A peer can't see that its own address is wrong. It finds out from the problems that other peers publish.
  */
 export class PathCheck {
   readonly #deps: CheckDeps
@@ -136,7 +143,7 @@ export class PathCheck {
     const thresholdMs = reportDelayMs(
       isSilent || problems.counts.udp > 0 ? heartbeatsIfUDPSilent : heartbeatsIfUDPActive,
     )
-    // A paused process doesn't respond over TCP either.
+    // Blame UDP only if the peer responds over TCP, because a paused process doesn't respond over either.
     const hasTCP = (peer: string): boolean =>
       !this.#probes.has(peer) &&
       view.peer(peer, clock.now())?.muteMs === 0 &&

@@ -2,10 +2,15 @@
 import { systemKey } from '../names.js'
 import { maxProblemsPerKind, type Problem, problemKinds, maxProblemTextLength } from '../health/problems.js'
 
-/** The name of the advert that lists a peer's problems as JSON. Earlier releases forward it without reading it. */
+/**
+ * The name under which a peer advertises its problems, as JSON. Earlier releases forward the value without reading it.
+ */
 export const problemsAdvertisementName = 'health'
 export const problemsAdvertisementKey = systemKey(problemsAdvertisementName)
-/** Maximum size of the advert. Larger adverts from other peers are ignored, and the local one omits problems to fit. */
+/**
+ * Maximum size of an encoded problem list. Larger lists from other peers are ignored, and the local list is truncated
+ * to fit.
+ */
 const maxAdvertisementBytes = 16 << 10
 
 export function encodeProblems(problems: readonly Problem[]): Uint8Array | undefined {

@@ -1,16 +1,16 @@
 import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
 
 /**
- * How long a transfer must be stalled before it is reported. Repairs and replacing a dead connection take a few
+ * How long a transfer must be stalled before it is reported. Anti-entropy and reconnecting can normally take a few
  * seconds.
  */
 const reportAfterMs = 15_000
 
-/** Log entries or a response that this peer is waiting for from another peer. */
+/** A transfer that this peer is waiting for: either missing log entries or the response to a request. */
 interface PendingTransfer {
   /** How long there has been no progress while the other peer's heartbeats kept arriving. */
   stalledMs: number
-  /** The number of the other peer's latest heartbeat. `silentMs` is the time since it arrived. */
+  /** The sequence number of the other peer's latest heartbeat. `silentMs` is the time since it arrived. */
   lastHeartbeat: number
   silentMs: number
   /** Whether the delay is known to indicate a problem, rather than just a busy connection. */
@@ -62,15 +62,15 @@ export class StalledReplicationCheck {
   }
 
   /**
-   * Counts only the time in which heartbeats arrive regularly, because a blocked process sends neither data nor
-   * heartbeats.
+   * Updates how long a transfer has been stalled, and returns whether it should be reported. Only time in which
+   * heartbeats arrive regularly is counted, because a blocked process sends neither data nor heartbeats.
    */
   #isOverdue(transfer: PendingTransfer, peer: string, elapsedMs: number): boolean {
     const { view } = this.#deps
     const heartbeat = view.peer(peer)?.beat ?? 0
     transfer.silentMs += elapsedMs
     if (heartbeat !== transfer.lastHeartbeat) {
-      // An observer gets every second heartbeat.
+      // Add at most two heartbeat intervals, because an observer normally receives every second heartbeat.
       transfer.stalledMs += Math.min(transfer.silentMs, 2 * view.config.heartbeatIntervalMs + elapsedMs)
       transfer.silentMs = 0
       transfer.lastHeartbeat = heartbeat
@@ -80,7 +80,8 @@ export class StalledReplicationCheck {
 
   #report(peers: readonly string[]): void {
     const { view, problems } = this.#deps
-    // A log with a rejected signature also stalls, and the `key` problem already reports the cause.
+    // Replication also stalls if a log's signature is rejected, in which case the `key` problem already reports the
+    // cause.
     if (view.config.identified && problems.counts.key > 0) return
     problems.report(
       {

@@ -27,7 +27,9 @@ export interface DeliveryDeps {
   readonly stamps: HybridLogicalClock
   /** Used to check whether a handler has stopped the peer, in which case the rest of the batch isn't delivered. */
   readonly lifecycle: PeerLifecycle
-  /** Returns the timestamp of a believed key's latest deletion, or 0 if none is remembered. */
+  /**
+   * Returns the timestamp of the latest deletion of a key shared through `believe`, or 0 if no deletion is remembered.
+   */
   getDeletionTimestamp(key: string): number
   /** Called when a local key has changed. */
   onLocalWrite(): void
@@ -42,7 +44,10 @@ export class Delivery {
   readonly knowHandlers = new Topics<Handler>()
   readonly beliefs: Beliefs
   readonly #deps: DeliveryDeps
-  /** Local key expirations left undelivered at shutdown. They are delivered before the first batch after a restart. */
+  /**
+   * Expirations of local keys that couldn't be delivered because the peer was shutting down. They are delivered first
+   * after a restart.
+   */
   readonly #postponedExpirations: Notice[] = []
 
   constructor(deps: DeliveryDeps) {
@@ -59,21 +64,28 @@ export class Delivery {
       onAdopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
-        // One request's `believe` or `set` can run other requests' handlers, which must not see its async context.
+        // A `believe` or `set` call in one request can trigger handlers that other requests registered, so run them
+        // outside its async context.
         outsideRequest(() => this.#callHandlers(handlers, key, [peer, decoded, key, state.toUnixTime(deadline)]))
       },
       onError: (error) => deps.announcer.report(error),
     })
   }
 
-  /** Delivers a batch. While the peer leaves, only notices about omitted entries are delivered. */
+  /**
+   * Delivers a batch of notices from the gossip protocol to the user. During shutdown, the only notices that are
+   * delivered are those about entries that were skipped for exceeding a size limit.
+   */
   notices(batch: readonly Notice[]): void {
     const { lifecycle, gossip, stamps } = this.#deps
     const all =
       this.#postponedExpirations.length > 0 && lifecycle.isRunning
         ? [...this.#postponedExpirations.splice(0), ...batch]
         : batch
-    /** Cached until the next delivery, because only a handler can add a listener or stop the peer during the batch. */
+    /**
+     * Whether `set` notices can be skipped because nobody is listening. Recomputed after each delivery, because a
+     * handler may add a listener or stop the peer.
+     */
     let ignoresKeys: boolean | undefined
     for (const notice of all) {
       if (notice.kind === 'set' && (ignoresKeys ??= lifecycle.isRunning && this.#hasNoKeyHandler())) {
@@ -107,7 +119,10 @@ export class Delivery {
     announcer.announceIn('set', key, peer, value, expiresAt)
   }
 
-  /** Publishes to the diagnostics channel that `set` and `say` now return false, or return true again. */
+  /**
+   * Publishes a change in backpressure to the diagnostics channel. While there is backpressure, `set` and `say` return
+   * false.
+   */
   publishBackpressure(state: BackpressureMessage['state']): void {
     if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#deps.gossip.view.name, state })
   }

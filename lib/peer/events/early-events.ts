@@ -12,8 +12,8 @@ interface EarlyEvent {
 }
 
 /**
- * Buffers events published before the peer has started. A new incarnation's log starts with keys only, so these events
- * are published once it is running.
+ * Buffers events that are published before the peer has started, so that they can be sent at startup. They can't be
+ * written to the log yet, because a new incarnation's log keeps only keys.
  */
 export class EarlyEvents {
   readonly #maxBytes: number

@@ -71,7 +71,10 @@ export class Emitter extends Base {
     this.#reporter = reporter
   }
 
-  /** Checks whether `family:name`, or any name in the family, might have a listener. False positives can occur. */
+  /**
+   * Returns whether `family:name` might have a listener or, without `name`, whether any event with the prefix `family:`
+   * might. False positives can occur.
+   */
   protected isWanted(family: string, name?: string): boolean {
     return this.listenersAny().length > 0 || this.#tree.mayMatch(family, name)
   }
@@ -92,7 +95,7 @@ export class Emitter extends Base {
     return this.#callAll(this.#tree.find([family, ...name.split(':')], 'stored'), `${family}:${name}`, values)
   }
 
-  /** Calls a handler and reports any error from it. */
+  /** Calls a handler. If it throws or rejects, the error is passed to `report` rather than to the caller. */
   protected call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void {
     this.event = name
     try {
@@ -168,7 +171,7 @@ export class Emitter extends Base {
     return handle
   }
 
-  /** Removes a listener from exactly this name or pattern. Returns whether it was there. */
+  /** Removes a listener that was added under exactly this name or pattern. Returns whether it was found. */
   #removeListener(name: event | eventNS, listener: ListenerFn): boolean {
     this.#listenerCache.clear()
     return this.#tree.get(toPath(name))?.remove(listener) ?? false
@@ -228,7 +231,7 @@ export class Emitter extends Base {
     return this.#addListener('unshift', name, Infinity, listener, options)
   }
 
-  /** Adds a listener for the next time only. */
+  /** Adds a one-time listener. */
   override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this | Listener {
     return this.#addListener('push', name, 1, listener, options)
   }

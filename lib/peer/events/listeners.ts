@@ -1,6 +1,6 @@
 import type { event, eventNS, ListenerFn } from 'eventemitter2'
 
-/** The segments of a name or pattern. */
+/** An event name or pattern, split into its colon-separated segments. */
 export type Path = readonly event[]
 
 /**
@@ -67,12 +67,15 @@ export class ListenerBranch {
     this.#prune()
   }
 
-  /** Whether `family:name`, or any name in the family, may have a listener. False positives can occur. */
+  /**
+   * Whether `family:name` may have a listener or, without `name`, whether any event with the prefix `family:` may.
+   * False positives can occur.
+   */
   mayMatch(family: string, name: string | undefined): boolean {
     if (this.#hasWildcard()) return true
     let branch = this.#children?.get(family)
     if (name === undefined) return branch !== undefined
-    // Avoids `split`, because this runs for each key, and most look-ups end at the first segment.
+    // Avoid `split`, because this runs for every key update, and most lookups end at the first segment.
     for (let from = 0; branch;) {
       if (from > name.length || branch.#hasWildcard()) return true
       const colon = name.indexOf(':', from)

@@ -91,7 +91,10 @@ export interface Subscription<Handler> {
 class Branch<Handler> {
   /** Undefined when there are no children, because a lookup in an empty `Map` would still hash the name. */
   children: Map<string, Branch<Handler>> | undefined
-  /** The most recent lookup step that visited this branch. */
+  /**
+   * The value of the `Topics` lookup counter when this branch was last visited. It prevents duplicate visits for one
+   * segment.
+   */
   visitedAtStep = 0
   readonly isGlobstar: boolean
   readonly #parent: Branch<Handler> | undefined
@@ -113,7 +116,6 @@ class Branch<Handler> {
     return this.#subscriptionSet === undefined ? noSubscriptions : (this.#snapshot ??= [...this.#subscriptionSet])
   }
 
-  /** Finds or creates a child. */
   getOrCreateChild(segment: string): Branch<Handler> {
     const children = (this.children ??= new Map<string, Branch<Handler>>())
     let child = children.get(segment)

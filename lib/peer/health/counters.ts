@@ -16,20 +16,26 @@ export interface CountersDeps {
   readonly rejections: Rejections
 }
 
-/** Histogram buckets for replication latency, in seconds. They span everything from a direct broadcast to a repair. */
+/**
+ * Histogram buckets for replication latency, in seconds. They range from a direct broadcast to recovery by
+ * anti-entropy.
+ */
 const latencyBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60]
 
-/** A peer's gauges and its counters since creation. Events only increment counters; the rest is computed on read. */
+/**
+ * Collects a peer's metrics since its creation. Only counters are updated as things happen, and gauges are computed
+ * when they are read.
+ */
 export class Counters {
-  /** Local writes. */
+  /** The number of local writes, by method. */
   readonly localWrites = { set: 0, delete: 0, say: 0 }
-  /** Remote writes, and local keys that expired. */
+  /** The number of updates received from other peers, by kind. `expired` includes local keys. */
   readonly remoteWrites = { set: 0, delete: 0, expired: 0, say: 0, missed: 0 }
-  /** Membership changes. */
+  /** The number of membership changes, by kind. */
   readonly peers = { new: 0, start: 0, left: 0, failed: 0, forgotten: 0, suspect: 0, trust: 0 }
   /** Frames that the peer's layers have sent and received, and their total size. */
   readonly frames = { sent: { messages: 0, bytes: 0 }, received: { messages: 0, bytes: 0 } }
-  /** Layer messages that were skipped because their kind is from a newer release. */
+  /** The number of frames that a layer skipped because their message type is from a newer release. */
   unknownFrames = 0
   /**
    * Replication latency in seconds, from when a value is set until it arrives here, measured with both peers' wall
@@ -50,7 +56,7 @@ export class Counters {
   }
 
   notices(batch: readonly Notice[]): void {
-    // Caches the look-up of the owner, because long runs of notices have the same owner.
+    // Cache the writing peer's discovery time, because many consecutive notices come from the same peer.
     let owner: string | undefined
     let discoveredAt = Infinity
     for (const notice of batch) {
@@ -90,7 +96,7 @@ export class Counters {
     return this.view.stats.unknown + this.unknownFrames
   }
 
-  /** Rejected input by kind. */
+  /** The number of rejected messages and connections, by kind. */
   get rejections(): Rejections['byKind'] {
     return this.#deps.rejections.byKind
   }

@@ -68,9 +68,9 @@ export class Problems implements ReportSink {
   isEnabled = false
   /** Incremented whenever a problem starts or clears. */
   revision = 0
-  /** The total number of problems that have started, by kind. */
+  /** How many problems of each kind have occurred in total, including those that have cleared. */
   readonly startedCounts = zeroCounts()
-  /** Loss totals, keyed by what was lost and the error code. Bounded because both come from fixed sets. */
+  /** Totals of lost items, keyed by item type and error code. The map is bounded because both come from fixed sets. */
   readonly losses = new Map<string, { readonly what: string; readonly code: string; recordReport: number }>()
   /** How many warnings were reported, by code. */
   readonly warnings = new Map<string, number>()
@@ -96,12 +96,15 @@ export class Problems implements ReportSink {
     return this.#counts
   }
 
-  /** Starts or extends a problem. It clears if it isn't reported again within `ttlMs`. */
+  /**
+   * Activates a problem and logs it, or extends it if it is already active. It clears unless it is reported again
+   * within `ttlMs`.
+   */
   report(finding: Finding, ttlMs = defaultProblemTtlMs): void {
     if (this.#activate(finding, ttlMs)) this.#log('warn', formatLogLine(finding))
   }
 
-  /** Counts a loss or a warning, and shows it as a problem. */
+  /** Adds a data loss or a warning to the metrics, and lists it as an active problem. */
   recordReport({ code, subject, cause, remedy = 'correct the call', lossKind, count = 1, error }: Report): void {
     if (lossKind === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
     else {
@@ -110,7 +113,8 @@ export class Problems implements ReportSink {
       this.losses.set(`${lossKind} ${code}`, sum)
     }
     const kind = lossKind === undefined ? 'warning' : lossKind === 'pushes' ? 'push' : 'loss'
-    // The code replaces the subject of an error, because that subject is a stack, which other peers must not see.
+    // If the report is about an error, its `subject` is a stack trace, which other peers must not see. Use the error
+    // code instead.
     this.#activate({ kind, subject: error === undefined ? subject : code, cause, remedy }, defaultProblemTtlMs)
   }
 
@@ -135,7 +139,7 @@ export class Problems implements ReportSink {
     this.#log(level, escapeControls(text))
   }
 
-  /** Starts or extends a problem, and returns whether it is new. */
+  /** Activates a problem, or extends it if it is already active. Returns whether it was newly activated. */
   #activate({ kind, subject, cause, remedy }: Finding, ttlMs: number): boolean {
     if (!this.isEnabled) return false
     const now = this.#clock.now()
@@ -160,7 +164,7 @@ export class Problems implements ReportSink {
       this.#active.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
-      // Losses and warnings aren't logged as "over", because time doesn't undo them.
+      // Losses and warnings aren't logged as resolved, because time doesn't undo them.
       if (problem.kind === 'loss' || problem.kind === 'warning') continue
       this.#log('info', `resolved ${Math.round((now - startedAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }

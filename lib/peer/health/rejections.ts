@@ -8,7 +8,7 @@ const maxReportsPerInterval = 16
 export class Rejections {
   /** The total number of rejected messages and connections. */
   total = 0
-  /** The total by kind. */
+  /** The number of rejections of each kind. */
   readonly byKind: Record<RejectionKind, number> = {
     cluster: 0,
     security: 0,

@@ -4,8 +4,8 @@ import type { GossipView } from '../../gossip/views.js'
 import { ipFamily, parseAddress } from '../../net/address/address.js'
 
 /**
- * A peer is considered established once it has run this long without being rejected. Until then, a DNS cache may be
- * hiding its seeds.
+ * Once a peer has run this long without being rejected, a single rejecting seed no longer makes it unready. Before
+ * that, a DNS cache may be hiding its seeds.
  */
 const establishedAfterMs = 30_000
 /** A rejection expires if it doesn't recur within this time. Seeds are retried more often than this. */
@@ -31,9 +31,9 @@ type SeedStateView = Pick<
 
 /** A seed's rejection of this peer. */
 export interface SeedRejection {
-  /** The seed, or an address that it resolves to. */
+  /** The seed's address, or an address that its hostname resolves to. */
   readonly address: string
-  /** The reason, as far as this peer can tell. */
+  /** The reason for the rejection, as far as this peer can tell. */
   readonly reason: string
   /** When the seed first rejected this peer, on the peer's clock. */
   readonly since: number
@@ -43,7 +43,7 @@ interface RejectionEntry {
   readonly rejection: SeedRejection
   readonly kind: RejectionKind
   readonly lastAt: number
-  /** The name of the member at this address, if it lost contact with this peer without leaving. */
+  /** The name of the dead cluster member at this address, if there is one that failed rather than left gracefully. */
   readonly formerMember: string | undefined
 }
 
@@ -58,7 +58,10 @@ export class SeedRejections {
   readonly #seeds: () => readonly string[]
   /** The latest rejection for each address. Bounded by the number of seeds. */
   readonly #rejections = new Map<string, RejectionEntry>()
-  /** When the peer started, or when the latest rejection expires. */
+  /**
+   * The start of the current period without rejections: the peer's start time, or the time at which the latest
+   * rejection expires.
+   */
   #rejectionFreeSince = 0
   #isEstablished = false
   /**
@@ -87,7 +90,7 @@ export class SeedRejections {
     if (remedies[kind] === undefined) return
     if (!this.#seeds().includes(address) && this.#view.seedAddresses?.includes(address) !== true) return
     const now = this.#clock.now()
-    // No seed can reject a peer during a DNS outage, so that time proves nothing.
+    // Count only the time since the seeds were resolved, because no seed can reject this peer during a DNS outage.
     this.#isEstablished ||= now - Math.max(this.#rejectionFreeSince, this.#view.seedsListedAt) >= establishedAfterMs
     this.#wasAccepted ||= this.#isAccepted
     this.#rejectionFreeSince = now + rejectionTtlMs
@@ -110,7 +113,8 @@ export class SeedRejections {
     const distinct = this.#distinctRejections()
     const [first] = distinct
     if (first === undefined) return undefined
-    // A lone founder has less evidence than a member of a cluster, so two seeds are enough to outvote it.
+    // A founder that has always been alone can't be sure that its configuration is right, so two seeds that reject it
+    // make it unready.
     const isAccepted = this.#wasAccepted || this.#isAccepted
     if (isAccepted ? !this.#isExpelled : this.#isEstablished && !hasOverlap(distinct)) return undefined
     const { address, reason } = first.rejection
@@ -136,7 +140,7 @@ export class SeedRejections {
     }
     if (this.#rejections.size === 0) return []
     const all = [...this.#rejections.values()]
-    // `seedAddresses` has the current addresses of a resolved host name instead of the name itself.
+    // For a hostname that has been resolved, `seedAddresses` contains its current IP addresses rather than the name.
     const addresses = new Set(this.#view.seedAddresses)
     const current = all.filter(({ rejection }) => addresses.has(rejection.address))
     return current.length === 0 ? all.slice(0, 1) : withoutAliases(current)
@@ -144,8 +148,9 @@ export class SeedRejections {
 }
 
 /**
- * A rejecting process doesn't identify itself, and may be listed by host name, IPv4 address and IPv6 address. So for
- * each port, only the most common of these three forms counts.
+ * Removes entries that may be aliases for the same process. A process that rejects a connection doesn't identify
+ * itself, and may appear under a hostname, an IPv4 address and an IPv6 address. For each port, only the most common of
+ * these three forms is kept.
  */
 function withoutAliases(entries: readonly RejectionEntry[]): RejectionEntry[] {
   const byForm = new Map<string, RejectionEntry[]>()
@@ -161,7 +166,10 @@ function withoutAliases(entries: readonly RejectionEntry[]): RejectionEntry[] {
   return [...byPort.values()].flat().sort((a, b) => a.rejection.since - b.rejection.since)
 }
 
-/** Whether two seeds rejected the peer concurrently. Otherwise, one process may have moved to a new address. */
+/**
+ * Whether two seeds rejected this peer during overlapping periods. If not, they may be a single process that moved to a
+ * new address.
+ */
 function hasOverlap(oldestFirst: readonly RejectionEntry[]): boolean {
   return oldestFirst.some(({ lastAt }, i) => lastAt >= (oldestFirst[i + 1]?.rejection.since ?? Infinity))
 }

@@ -1,4 +1,7 @@
-/** `node:cluster` workers share a web server's port, so users may wrongly expect them to share a peer's port too. */
+/**
+ * Helpers for explaining `EADDRINUSE` in a `node:cluster` worker. Workers share a web server's port, so users may
+ * wrongly expect them to share a peer's port too.
+ */
 import type { Cluster } from 'node:cluster'
 import { errorCodeOf } from '../../common/thrown.js'
 

@@ -10,7 +10,7 @@ interface FastifyInstance {
   listen: (...options: unknown[]) => Promise<unknown>
 }
 
-/** The part of an instance's private state that is used here. */
+/** The part of a Fastify instance's private state that is used here. */
 interface FastifyState {
   listening: boolean
   readonly closing: boolean
@@ -21,7 +21,7 @@ function getFastifyState(fastify: FastifyInstance): FastifyState | undefined {
   return key === undefined ? undefined : (Reflect.get(fastify, key) as FastifyState)
 }
 
-/** Marks the options that this module passes to Fastify's `listen`. */
+/** A key that marks the options object when this module, rather than the user, calls Fastify's `listen`. */
 const sharedPortMarker = Symbol('telepathine shared port')
 
 const appsByServer = new WeakMap<object, FastifyApp>()
@@ -36,7 +36,12 @@ export class FastifyApp {
   #hasListened = false
   #getAddress: () => AddressInfo | undefined = () => undefined
 
-  /** Returns the instance that owns a server, if any. `address` returns the shared port while it is open. */
+  /**
+   * Connects a server's Fastify instance to the shared port and returns its wrapper, or undefined if the server has
+   * none.
+   *
+   * @param address returns the address of the shared port, or undefined while it is closed
+   */
   static attach(server: Server, address: () => AddressInfo | undefined): FastifyApp | undefined {
     const app = appsByServer.get(server)
     if (app !== undefined) {
@@ -65,26 +70,28 @@ export class FastifyApp {
     if (address === undefined || !this.#isReady || this.#hasListened) return
     if (getFastifyState(this.#fastify)?.closing === true) return
     this.#hasListened = true
-    // This fails if Fastify has already listened, or if `ready()` fails, in which case its caller receives the error.
+    // Errors can be ignored. Either `listen` was already called, or `ready()` failed and has reported the error to the
+    // code that called it.
     this.#fastify.listen({ port: address.port, host: address.address, [sharedPortMarker]: true }).catch(() => undefined)
   }
 
   /**
-   * Handles a call to the server's `listen` if it originates from {@link FastifyApp.listen}, and returns whether it
-   * did.
+   * Handles a call to the server's `listen` that was triggered by {@link FastifyApp.listen}, without opening a port.
+   * Returns false for any other call.
    */
   interceptListen(options: unknown): boolean {
     if (typeof options !== 'object' || options === null || !(sharedPortMarker in options)) return false
     const { server } = this.#fastify
-    // Call only the listener that Fastify has just added. The others get the event from the peer, and must not get it
-    // twice.
+    // Call only the `listening` listener that Fastify has just added. The peer emits that event to the other listeners,
+    // which must not get it twice.
     if (this.#getAddress() !== undefined) server.rawListeners('listening').at(-1)?.call(server)
     return true
   }
 
   /**
-   * Lets the user call `listen` after the peer has stopped, even though Fastify normally listens only once. The
-   * `listening` flag is reset only at that point, because `close` relies on it until then.
+   * Lets the user call `fastify.listen` after the peer has stopped. Fastify allows only one `listen` call, which this
+   * class has already made, so its `listening` flag has to be reset. That can't be done earlier, because
+   * `fastify.close` relies on the flag.
    */
   #allowListenAfterStop(): void {
     const fastify = this.#fastify

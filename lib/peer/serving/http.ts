@@ -17,7 +17,7 @@ export interface HTTPSettings {
   readonly processMetrics: boolean
 }
 
-/** The HTTP server of a peer, for one incarnation. */
+/** The server for a peer's HTTP API. It lasts from one start of the peer until its shutdown. */
 export interface HTTPService {
   /** Serves a connection whose first bytes, `head`, have been read already. */
   accept(socket: Socket, head: Uint8Array): void
@@ -25,7 +25,7 @@ export interface HTTPService {
   handle(request: IncomingMessage, response: ServerResponse): void
   /** Takes over a WebSocket connection received by the user's server. */
   upgrade(request: IncomingMessage, socket: Socket, head: Buffer): void
-  /** Makes `/readyz` respond with 503, but keeps serving while load balancers notice. */
+  /** Makes `/readyz` respond with 503. Other requests are still served, so that load balancers have time to notice. */
   drain(): void
   /** Closes all connections, after giving in-flight requests a short time to finish. */
   close(): Promise<void>

@@ -7,12 +7,13 @@ type UpgradeEventArgs = [request: IncomingMessage, socket: Socket, head: Buffer]
 type UpgradeCallback = (request: IncomingMessage) => boolean
 
 /**
- * Mounts a peer's routes under a path on the user's server. The server doesn't emit events for these requests, because
- * frameworks respond to every request they see. For example, `ws` rejects upgrades on paths it doesn't know.
+ * Mounts a peer's routes under a path on the user's server. Requests for these routes are hidden from the server's
+ * listeners, because frameworks respond to every request they see. For example, `ws` rejects upgrades on paths it
+ * doesn't know.
  */
 export class RouteMount {
   readonly #server: Server
-  /** The server's event for a socket that carries requests: `connection`, or `secureConnection` with TLS. */
+  /** The name of the event that the server emits for a new connection: `connection`, or `secureConnection` with TLS. */
   readonly #connectionEvent: string
   readonly #originalEmit: (name: string, ...values: unknown[]) => boolean
   readonly #requests: ServerRequests
@@ -20,7 +21,9 @@ export class RouteMount {
   #service: HTTPService | undefined
   #shouldUpgrade: UpgradeCallback | undefined
 
-  /** @param requests notified of each request that the server doesn't emit */
+  /**
+   * @param requests the request tracker, which must be told about requests that are hidden from the server's listeners
+   */
   constructor(server: Server, isSecure: boolean, requests: ServerRequests) {
     this.#requests = requests
     this.#server = server
@@ -28,14 +31,17 @@ export class RouteMount {
     this.#originalEmit = server.emit.bind(server)
     server.emit = (name: string, ...values: unknown[]) =>
       this.#interceptEvent(name, values) || this.#originalEmit(name, ...values)
-    // Node.js recognises upgrades only if the server has a listener for them.
+    // Node.js recognizes upgrade requests only if the server has an `upgrade` listener.
     server.on('upgrade', () => undefined)
     this.#wrapUpgradeCallback()
-    // The user may replace the callback at any time.
+    // Wrap `shouldUpgradeCallback` again for each connection, because the user may replace it at any time.
     server.on(this.#connectionEvent, () => this.#wrapUpgradeCallback())
   }
 
-  /** Serves requests under `path`, which has no trailing slash. A service that has closed still responds, with 503. */
+  /**
+   * Serves requests under `path`, which has no trailing slash. After `service` has closed, these requests get a 503
+   * response.
+   */
   serve(path: string, service: HTTPService): void {
     this.#path = path
     this.#service = service
@@ -57,8 +63,9 @@ export class RouteMount {
   }
 
   /**
-   * Declines unwanted upgrades in advance, if Node.js has `shouldUpgradeCallback`. Node.js 26 parses the body of an
-   * upgrade, so `#ignoreUpgrade` could not replay it.
+   * Wraps the server's `shouldUpgradeCallback`, if this version of Node.js has one, so that upgrades that nobody would
+   * handle are served as ordinary requests. `#ignoreUpgrade` isn't enough on Node.js 26, which parses the body of an
+   * upgrade request, so that the request can't be replayed.
    */
   #wrapUpgradeCallback(): void {
     const server = this.#server as Server & { shouldUpgradeCallback?: UpgradeCallback }
@@ -80,7 +87,7 @@ export class RouteMount {
 
   /**
    * Serves a request as if it had not asked for an upgrade, as Node.js does for servers without a listener. Java's
-   * client, for example, sends `Upgrade: h2c` with ordinary requests.
+   * client, for example, sends `UpgradeEventArgs: h2c` with ordinary requests.
    */
   #ignoreUpgrade({ method, url, httpVersion, rawHeaders }: IncomingMessage, socket: Socket, head: Buffer): void {
     const lines = [`${method} ${url} HTTP/${httpVersion}`]
@@ -92,7 +99,7 @@ export class RouteMount {
     socket.resume()
   }
 
-  /** Whether the target of a request, a path or an absolute URL, is for the peer. */
+  /** Whether a request target, which is either a path or an absolute URL, is under the path of the peer's routes. */
   #isPeerRoute(target: string): boolean {
     const path = target.startsWith('/') ? target : target.replace(/^https?:\/\/[^/?#]*/i, '')
     return path.startsWith(this.#path) && /^[/?]?$/.test(path.charAt(this.#path.length))

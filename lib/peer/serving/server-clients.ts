@@ -19,9 +19,12 @@ const isZeroMaxUnlimited = Number.parseInt(process.versions.node) < 21
  */
 export class ServerClients {
   readonly #server: Server
-  /** The connections that count toward `maxConnections`: the server's own, and those that have stayed silent. */
+  /**
+   * The connections that count toward `maxConnections`: those passed to the server, and those that have sent nothing
+   * for `detectionTimeoutMs`.
+   */
   readonly #clientSockets = new Set<Socket>()
-  /** The connections that may still turn out to be from peers. */
+  /** The connections that haven't sent any bytes yet, and so may still turn out to be from peers. */
   readonly #unidentifiedSockets = new Set<Socket>()
   /**
    * Unidentified connections that the server has asked to close. They are destroyed as soon as they are treated as
@@ -65,7 +68,10 @@ export class ServerClients {
     this.#onEmpty = undefined
   }
 
-  /** See `PortServer.arrived`. */
+  /**
+   * Starts tracking a new connection, before it is known whether it comes from a client or a peer. See
+   * `PortServer.arrived`.
+   */
   add(socket: Socket, stopWaiting: () => void): void {
     this.#unidentifiedSockets.add(socket)
     socket.on('close', () => this.remove(socket))
@@ -90,7 +96,10 @@ export class ServerClients {
     return this.#tryAddClient(socket)
   }
 
-  /** Closes the connections that the server hasn't seen yet, except for new ones that turn out to be from peers. */
+  /**
+   * Closes the connections that haven't been passed to the server yet. Very new ones are closed later, and only if they
+   * turn out not to be from peers.
+   */
   closeUnidentified(): void {
     for (const socket of this.#unidentifiedSockets) {
       if (this.#clientSockets.has(socket)) socket.destroy()

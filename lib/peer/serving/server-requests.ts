@@ -18,7 +18,7 @@ export class ServerRequests {
   /** Responses from the peer's own routes. The peer's HTTP layer decides whether shutdown waits for them. */
   readonly #peerResponses = new WeakSet<ServerResponse>()
   readonly #streams = new Set<Http2Stream>()
-  /** The streams of `EventSource` clients. */
+  /** The HTTP/2 streams of `EventSource` clients, which shutdown doesn't wait for. */
   readonly #eventSourceStreams = new Set<Http2Stream>()
   /** The TCP sockets that have yet to carry their first request. */
   readonly #unusedSockets = new Set<Socket>()
@@ -161,7 +161,10 @@ function getTCPSocket(socket: Socket): Socket {
   return (Reflect.get(socket, '_parent') as Socket | null | undefined) ?? socket
 }
 
-/** An `EventSource` response never ends and its client reconnects automatically, so shutdown doesn't wait for it. */
+/**
+ * Whether a request is from an `EventSource`. Shutdown doesn't wait for these, because the response never ends and the
+ * client reconnects automatically.
+ */
 function isEventSourceRequest(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
   return method === 'GET' && accept === 'text/event-stream'
 }

@@ -34,7 +34,7 @@ export class UserServer implements PortServer {
   /** The HTTP/2 sessions. They stay open while idle, so `close` must end them. */
   readonly #sessions = new Set<Http2Session>()
   readonly #fastify: FastifyApp | undefined
-  /** The address of the port while it is open and the server accepts connections. */
+  /** The address of the shared port, or undefined if the port is closed or the server no longer accepts connections. */
   #address: AddressInfo | undefined
   /** Whether a peer is listening on behalf of this server, or is about to. */
   #isReserved = false
@@ -78,7 +78,7 @@ export class UserServer implements PortServer {
     this.#isReserved = true
     this.#clients.open()
     this.#requests.open()
-    // Node.js also needs this event to enforce request timeouts.
+    // Emit `listening` as if the server had opened the port. Node.js also needs this event to enforce request timeouts.
     process.nextTick(() => this.#address === address && this.#server.emit('listening'))
     this.#fastify?.listen()
   }
@@ -96,7 +96,7 @@ export class UserServer implements PortServer {
     this.#portCloser?.onConnection()
     applySocketSettings(this.#server, socket)
     this.#server.emit('connection', socket)
-    // A TLS server reads the socket itself.
+    // Resume only plain sockets, because a TLS server starts reading the socket itself.
     if (!this.#isSecure) socket.resume()
   }
 
@@ -186,7 +186,8 @@ export class UserServer implements PortServer {
           if ('closeIdleConnections' in server) server.closeIdleConnections()
           this.#close(() => close.call(server))
         } else if (this.#clients.isClosing && !isListening()) {
-          // On a repeated call, Node.js would emit `close` immediately, because it doesn't count these connections.
+          // This is a repeated `close()` call. Don't forward it, because Node.js doesn't know about these connections
+          // and would emit `close` immediately.
           server.once('close', done ?? (() => undefined))
         } else close.call(server, done)
         return server
@@ -209,7 +210,8 @@ export class UserServer implements PortServer {
         closeAllConnections.call(server)
       }
     }
-    // On an HTTP/2 server, the original method does nothing unless the server has its own port.
+    // Replace `Symbol.asyncDispose` too, because on an HTTP/2 server it does nothing unless the server has its own
+    // port.
     const dispose = server[Symbol.asyncDispose]
     server[Symbol.asyncDispose] = () =>
       this.#clients.isOpen ? new Promise((resolve) => server.close(() => resolve())) : dispose.call(server)

@@ -2,8 +2,8 @@ import type { LossKind } from '../../common/warnings.js'
 import type { PeerPort } from '../port.js'
 
 /**
- * Reports running work that was aborted by a shutdown. A process warning is printed only for a peer shutdown with
- * `grace`, because other shutdowns abort work on request, and its callers receive errors.
+ * Reports running work that was aborted by a shutdown. A process warning is printed only if the peer was stopped with
+ * `grace`. In other cases the user asked for the abort, and whoever was waiting for the work receives an error.
  */
 export function reportAbortedWork(port: PeerPort, lossKind: LossKind, name: string, count: number): void {
   if (count === 0) return

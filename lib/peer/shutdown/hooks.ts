@@ -9,13 +9,13 @@ import type { Clock } from '../../common/time/clock.js'
  * A shutdown without `grace` runs only `flush`, and the layer resumes when the peer restarts.
  */
 export interface ShutdownHooks {
-  /** Stops accepting outside work. The layer keeps serving work that originates on its own peer. */
+  /** Stops accepting work from outside this peer. The layer keeps serving work that originates on its own peer. */
   stopAcceptingWork?(): void
   /** Whether the layer has unfinished work. The grace period ends early once no layer has any. */
   isBusy?(): boolean
   /**
-   * Whether the layer has unfinished work that runs outside a handler, such as a web request, and so may still make any
-   * call.
+   * Whether the layer has unfinished work that doesn't run in a service or job handler, such as a web request. Such
+   * work may still make new calls, so shutdown keeps accepting them.
    */
   hasWorkOutsideHandlers?(): boolean
   /**
@@ -25,17 +25,18 @@ export interface ShutdownHooks {
   onAllIdle?(): void
   /** Called when the grace period ends. Aborts running work, and returns waiting work to its senders. */
   abortWork?(): void
-  /** Hands off the state that must outlive this peer. The peer waits at most `limitMs`. */
+  /** Hands off any state that must outlive this peer. Shutdown waits at most `limitMs` for the result. */
   handOffState?(limitMs: number): Promise<unknown> | undefined
   /** Waits until the other peers have received the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
-  /** Aborts the work that `flush` is waiting for. Called when the `grace` of a later `stop()` call ends. */
+  /**
+   * Aborts the work that `flush` is waiting for. Called if `stop()` is called again with a `grace` during the flush,
+   * once that grace period ends.
+   */
   abortFlush?(): void
   /** Closes the layer permanently. */
   close?(): Promise<unknown> | undefined
-  /**
-   * Kills the layer's processes when the shutdown times out. The shutdown waits for them to exit, which is immediate.
-   */
+  /** Kills the layer's child processes if the shutdown times out. Shutdown then waits for them to exit. */
   killProcesses?(): Promise<unknown> | undefined
 }
 
@@ -44,7 +45,10 @@ export interface ShutdownHooks {
  * another layer.
  */
 const pollIntervalMs = 10
-/** How long untracked work, such as a listener for a closed connection, can still make calls during shutdown. */
+/**
+ * During shutdown, how long calls are still accepted from code that no layer tracks, such as a socket's `close`
+ * listener.
+ */
 const untrackedCallsGraceMs = 1_000
 /**
  * A stopping layer stops accepting remote work this long before an explicit deadline, so that accepted work has time to
@@ -71,7 +75,7 @@ export class ShutdownRegistry {
   readonly #layerShutdowns = new Map<PendingShutdown, Promise<void>>()
   #phase: ShutdownPhase = 'none'
   #outsideWorkSeenAt = 0
-  /** Wakes the polling loops, whose timers would outlive a shutdown that `start()` has cut short. */
+  /** Aborted to wake the polling loops when `start()` interrupts a shutdown, so that their timers don't outlive it. */
   #pollAbort = new AbortController()
 
   constructor(clock: Clock) {
@@ -83,12 +87,15 @@ export class ShutdownRegistry {
     return this.#phase === 'drain' || this.#phase === 'finish'
   }
 
-  /** In a shutdown with `grace`, true from the end of the drain until the peer has stopped its layers. */
+  /** Whether a shutdown with `grace` is stopping the layers. This starts once `drainMS` has elapsed. */
   get isFinishing(): boolean {
     return this.#phase === 'finish' || this.#phase === 'leave'
   }
 
-  /** Whether to reject calls made outside handlers, because a loop of such calls would use up the grace period. */
+  /**
+   * Whether to reject calls made outside service and job handlers, because a loop of such calls would keep the shutdown
+   * waiting for the whole grace period.
+   */
   get rejectsUntrackedCalls(): boolean {
     return (
       this.isFinishing &&
@@ -171,7 +178,10 @@ export class ShutdownRegistry {
     return this.#runHook((layer) => layer.killProcesses?.())
   }
 
-  /** Resets the phase when the peer has stopped or restarts. A drain continues, because `start()` doesn't cancel it. */
+  /**
+   * Resets the shutdown phase when the peer has stopped or restarts. The `drain` phase is kept, because `start()`
+   * doesn't cancel it.
+   */
   reset(): void {
     if (this.isFinishing) this.#phase = 'none'
     this.#pollAbort.abort()

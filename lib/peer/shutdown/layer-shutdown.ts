@@ -11,11 +11,11 @@ export interface LayerShutdownHooks {
    * shutdown.
    */
   hasWork(): boolean
-  /** Whether the shutdown of a lower layer is waiting for this layer's work. */
+  /** Whether a layer that this one is built on is shutting down and waiting for this layer's work. */
   isAwaitedByLowerLayer?(): boolean
   /**
-   * Stops accepting work from other peers and the queue, but keeps serving the local process. Called if an earlier
-   * shutdown is waiting for the layer's work.
+   * Stops accepting work from other peers and the queue, but keeps serving the local process. Called if the peer or a
+   * lower layer is already shutting down and waiting for this layer's work.
    */
   stopAcceptingRemoteWork?(): void
   /**
@@ -64,8 +64,8 @@ export class LayerShutdown implements PendingShutdown {
   }
 
   /**
-   * The time allowed for the next wait. An explicit `grace` is shared by all shutdown steps, whereas the default
-   * applies to each step.
+   * How long the next shutdown step may wait. An explicit `grace` is shared by all steps, whereas the default applies
+   * to each step separately.
    */
   get graceMs(): number {
     return Math.min(this.#defaultGraceMs, this.#explicitGrace.leftMs)

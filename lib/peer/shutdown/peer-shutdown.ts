@@ -19,18 +19,24 @@ const leaveReserveMs = 1_000
  */
 export class PeerShutdown {
   readonly #clock: Clock
-  /** The shortest `grace` passed before the drain ended. If undefined, the layers are only flushed. */
+  /**
+   * The shortest `grace` option that `stop()` was called with before `drainMS` elapsed. If undefined, shutdown waits
+   * only for the layers to send their pending data, and doesn't close them.
+   */
   #graceMs: number | undefined
-  /** The grace period, which starts when the drain ends. Later `stop()` calls can shorten it. */
+  /** The grace period, which starts once `drainMS` has elapsed. Later `stop()` calls can shorten it. */
   readonly #gracePeriod: TimeLimit
   #hasExplicitGrace = false
   #timeoutMs: number
-  /** When a caller passed `timeoutMS`, or Infinity if none did. That caller gets an error instead of a warning. */
+  /**
+   * When `stop()` was called with the `timeoutMS` option, or Infinity if it wasn't. With that option, a timeout makes
+   * `stop()` reject instead of printing a warning.
+   */
   #explicitTimeoutSetAt = Infinity
   #timeoutStartedAt = Infinity
   /**
-   * How much of an explicit timeout was spent waiting for layers that were already shutting down. It is deducted from
-   * the time for leaving the cluster, but not from the time for the handoff.
+   * How much of an explicit `timeoutMS` was spent waiting for layers that were already shutting down. It is deducted
+   * from the time for leaving the cluster, but not from the time that layers get to hand off their state.
    */
   #layerWaitMs = 0
   #drainEndedAt = Infinity
@@ -44,8 +50,8 @@ export class PeerShutdown {
   }
 
   /**
-   * Runs the layers' shutdown hooks, and calls `leave` when they have finished or timed out. Every layer completes a
-   * step before any starts the next, so that no layer loses a dependency too early.
+   * Runs the layers' shutdown hooks, and calls `leave` when they have finished or timed out. All layers complete each
+   * step before the next one starts, so that a layer isn't closed while another still needs it.
    */
   stopLayers(layers: ShutdownRegistry, leave: () => Promise<void>): Promise<void> {
     this.#drainEndedAt = this.#clock.now()
@@ -155,7 +161,7 @@ export class PeerShutdown {
     })
   }
 
-  /** @throws TelepathineError `ERR_TIMEOUT` */
+  /** @throws TelepathineError `ERR_TIMEOUT` if other peers didn't acknowledge this peer's last writes in time */
   throwIfUnconfirmed(): void {
     if (this.#timeoutError !== undefined) throw this.#timeoutError
   }
@@ -166,8 +172,8 @@ export class PeerShutdown {
   }
 
   /**
-   * Aborts the flush when the grace period ends. A flush waits for running entity methods, and a later `stop()` call
-   * can still pass a `grace` to limit that wait.
+   * Arranges for the layers' flush to be aborted when the grace period ends, and returns `flushed`. A flush waits for
+   * running entity methods, and a later `stop()` call can still pass a `grace` to limit that wait.
    */
   #abortFlushAfterGrace(layers: ShutdownRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
     this.#stepSequence?.onDoneWaiting(this.#gracePeriod.onEnd(() => layers.abortFlush()))
@@ -181,16 +187,16 @@ export class PeerShutdown {
   }
 
   /**
-   * When an explicit timeout without an explicit `grace` started. Such a timeout also covers the wait for layers that
-   * were already shutting down. Infinity in all other cases.
+   * If `stop()` was called with `timeoutMS` but without `grace`, the time at which that timeout started, and otherwise
+   * Infinity. Such a timeout also covers the wait for layers that were already shutting down.
    */
   get #overallTimeoutStartedAt(): number {
     return this.#hasExplicitGrace ? Infinity : Math.max(this.#drainEndedAt, this.#explicitTimeoutSetAt)
   }
 
   /**
-   * The time left for layers that were already shutting down. None is reserved for the handoff, because that would
-   * abort work that could finish within the timeout.
+   * The time left for layers that were already shutting down. No time is set aside for handing off state, because that
+   * would abort work that could finish within the timeout.
    */
   get #layerShutdownsLeftMs(): number {
     return Math.min(this.#gracePeriod.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
@@ -200,7 +206,7 @@ export class PeerShutdown {
     return this.#stepSequence?.isDoneWaiting === true
   }
 
-  /** The part of the timeout that the layers may use. */
+  /** The part of the shutdown timeout that the layers may use. The rest is reserved for leaving the cluster. */
   get #layerBudgetMs(): number {
     return this.#timeoutMs - Math.min(leaveReserveMs, this.#timeoutMs / 2)
   }

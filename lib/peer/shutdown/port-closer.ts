@@ -18,7 +18,7 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
   readonly #peerPort: PeerPort
   readonly #clock: Clock
   #hasClients = false
-  /** When the port was closed. It is undefined while the port is open, and Infinity while it is closing. */
+  /** When the TCP port was closed. It is undefined while the port is open, and Infinity while it is closing. */
   #closedAt: number | undefined
 
   static of(port: PeerPort): PortCloser {

@@ -11,7 +11,7 @@ export function reportUnreplicatedWrites(name: string, reporter: Reporter): void
   reporter.report({ ...lostWritesReport, cause, remedy: 'check that a seed is running and accepts this peer' })
 }
 
-/** Warns that a peer was stopped before it could dial a seed. */
+/** Warns that a peer's events and writes were lost because it was stopped before it could connect to a seed. */
 export function reportCancelledStart(name: string, reporter: Reporter): void {
   const cause = `${name} has stopped, but was still starting, so its events and writes reached no peer`
   reporter.report({ ...lostWritesReport, cause, remedy: 'await peer.ready() before stop()' })

@@ -11,8 +11,9 @@ import { BrokerConnection, type OperationLimits } from './connection.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * Timeouts for a single attempt, as multiples of `retryTimeoutMs`. `attemptTimeoutFactor` allows time to create queues
- * first, and `transferTimeoutFactor` is for operations that transfer a lot of data.
+ * Timeouts for a single attempt of a broker operation, as multiples of `retryTimeoutMs`. `attemptTimeoutFactor` is the
+ * default, and allows time to create queues first. `transferTimeoutFactor` is for operations that transfer a lot of
+ * data.
  */
 const attemptTimeoutFactor = 4
 export const transferTimeoutFactor = 40
@@ -163,8 +164,8 @@ export class BrokerClient {
 }
 
 /**
- * Rejects when the signal is aborted. This is needed because amqplib leaves some promises pending when a connection
- * closes.
+ * Waits for a promise, but rejects early if the signal is aborted. This is needed because amqplib leaves some promises
+ * pending when a connection closes.
  */
 async function unlessAborted<T extends object>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   const result = await raceTimeout(refSystemTimers, Infinity, promise, signal)

@@ -11,7 +11,10 @@ const log = createDebug('telepathine:queue')
 
 /** Maximum time to wait for a message, including the time spent waiting for other readers to finish. */
 const readIdleTimeoutMs = 15_000
-/** How long the marker messages of other readers stay in the queue. This must exceed any clock skew. */
+/**
+ * Every reader publishes marker messages to the queue (see {@link browse}). Once a marker is this old, other readers
+ * treat it as abandoned and remove it. This must exceed any clock skew.
+ */
 const markerTtlSeconds = 600
 /** Maximum total size of the messages that are being republished at one time, in bytes. */
 const maxRepublishBytes = 64 << 20
@@ -29,10 +32,10 @@ export interface BrowseOptions {
 /**
  * Reads all messages in a queue, in any order, without consuming them.
  *
- * The queue has a single active consumer, so other readers wait until this one closes its channel, which requeues all
- * messages. A reader publishes two marker messages. Receiving the first shows that it has become the active consumer.
- * Receiving the second completes the read, because the reader has then seen every message, including any that the
- * previous reader republished.
+ * The queue has a single active consumer, so other readers wait until this reader closes its channel, which requeues
+ * all messages. To track its progress, the reader publishes two empty marker messages. Receiving the first shows that
+ * it has become the active consumer. Receiving the second completes the read, because the reader has then seen every
+ * message, including any that the previous reader republished.
  */
 export async function browse(
   connection: BrokerConnection,
@@ -93,9 +96,9 @@ export async function browse(
 }
 
 /**
- * Waits until earlier acknowledgments can no longer be lost. The broker forwards only a few at a time, and drops the
- * rest when their channel closes. Once it confirms a later message, they have all been forwarded, so this publishes a
- * message that expires immediately.
+ * Waits until the acknowledgments already sent on a channel can no longer be lost. The broker forwards only a few
+ * acknowledgments to the queue at a time, and drops the rest if the channel closes. A publisher confirm for a later
+ * message proves that they have all been forwarded, so this function publishes a message that expires immediately.
  */
 function flushAcks(channel: ConfirmChannel, queue: string): Promise<void> {
   return publishOnChannel(channel, queue, Buffer.alloc(0), { ...markerOptions(markerPrefix), expiration: '0' })
@@ -110,9 +113,9 @@ function nowSeconds(): number {
 }
 
 /**
- * Republishes browsed messages instead of requeuing them. A quorum queue counts how often a message is requeued, and
- * deletes it once the count exceeds a policy's `delivery-limit`, which overrides the limit that the queue was declared
- * with.
+ * Republishes browsed messages instead of requeuing them, so that browsing can't cause them to be deleted. A quorum
+ * queue counts how often each message is requeued, and deletes the message once the count exceeds the delivery limit.
+ * Declaring the queue with a high limit isn't enough, because a policy's `delivery-limit` overrides it.
  */
 class Republisher {
   readonly #republishResults: Promise<boolean>[] = []
@@ -130,7 +133,10 @@ class Republisher {
     return headers?.['reader'] === this.#readerId
   }
 
-  /** Republishes a message, unless it has never been requeued or the size limit has been reached. */
+  /**
+   * Republishes a message. Does nothing if the message has never been requeued, or if it would exceed
+   * `maxRepublishBytes`.
+   */
   add(channel: ConfirmChannel, message: ConsumeMessage): void {
     const {
       content,
@@ -148,7 +154,7 @@ class Republisher {
         channel.ack({ fields } as ConsumeMessage)
         return true
       } catch (error) {
-        // The message is requeued instead when the channel closes.
+        // Republishing failed, so the broker will requeue the original message when the channel closes.
         log('%s: %s', this.#queue, errorMessage(error))
         return false
       } finally {
@@ -164,7 +170,7 @@ class Republisher {
   }
 }
 
-/** Tracks the progress of a read, and fails it if no message arrives within the idle timeout. */
+/** Tracks the progress of one {@link browse} call, and fails the call if no message arrives within the idle timeout. */
 export class ReadProgress {
   /** Resolves when the read is complete. */
   readonly ended: Promise<void>

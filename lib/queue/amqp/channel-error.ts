@@ -3,7 +3,7 @@ export interface ChannelError extends Error {
   readonly code: number
 }
 
-/** The argument in which a declaration differs from the existing queue. */
+/** A queue argument whose value in a declaration differs from its value on the existing queue. */
 export interface ArgumentMismatch {
   readonly name: string
   /** The existing queue's value for the argument. Omitted if the broker's error message doesn't include it. */
@@ -25,16 +25,16 @@ export function isChannelError(error: unknown): error is ChannelError {
 }
 
 /**
- * Whether an error means that a queue or exchange doesn't exist. The code alone could also mean that its node is down
- * or starting.
+ * Whether an error means that a queue or exchange doesn't exist. The message is checked too, because the broker also
+ * returns 404 when the queue's node is down or starting.
  */
 export function isNotFoundError(error: unknown): boolean {
   return isChannelError(error) && error.code === notFoundCode && /no (queue|exchange) /.test(error.message)
 }
 
 /**
- * Returns the argument to change for a rejected declaration to succeed, or undefined if it was rejected for another
- * reason.
+ * Parses the error for a rejected queue declaration, and returns the argument that must change for the declaration to
+ * succeed. Returns undefined if it was rejected for another reason.
  */
 export function parseArgumentMismatch({ code, message }: ChannelError): ArgumentMismatch | undefined {
   if (code !== preconditionFailedCode) return undefined

@@ -8,7 +8,10 @@ import { QueueDeclarations } from './queues.js'
 
 const log = createDebug('telepathine:queue')
 
-/** If a queue doesn't confirm a probe message within this time, another queue is probed for comparison. */
+/**
+ * How long `isDeliverable` waits for a queue to confirm a probe message. It then probes a healthy queue, to distinguish
+ * a broken queue from a slow broker.
+ */
 const probeTimeoutMs = 5_000
 
 /** How long a connection may take to close. */
@@ -74,7 +77,7 @@ export class BrokerConnection {
     publisher.on('error', (error: Error) => log('%s', error.message))
     publisher.on('close', () => {
       connection.markLost()
-      // Replace the whole connection, even if only this channel was closed.
+      // A publish channel can close while the connection stays open. Close the connection too, so that it is replaced.
       setImmediate(() => void connection.close())
     })
     publisher.on('return', ({ properties }: Message) => connection.#onReturned(String(properties.correlationId)))
@@ -136,11 +139,11 @@ export class BrokerConnection {
   }
 
   /**
-   * Checks whether a queue exists without resetting its TTL, which any declaration would do. It publishes a message
-   * that expires immediately, and that the broker returns if it is unroutable.
+   * Checks whether a queue exists, by publishing a probe message that expires immediately. The broker returns the
+   * message as unroutable if the queue is missing. Unlike a declaration, this doesn't reset the queue's TTL.
    *
-   * Resolves to undefined if the queue doesn't confirm the message although another queue does. In that case, a broker
-   * crash may have destroyed the queue, and the channel stays blocked for a minute.
+   * Resolves to undefined if the queue doesn't confirm the probe although `otherQueue` confirms one. In that case, a
+   * broker crash may have destroyed the queue, and the probe channel stays blocked for a minute.
    *
    * @param otherQueue a queue that is known to work
    */
@@ -182,7 +185,10 @@ export class BrokerConnection {
     })
   }
 
-  /** Handles an unroutable message. Because its queue is gone, other declared queues may be gone as well. */
+  /**
+   * Handles a message that the broker returned as unroutable, by rejecting its publish. The target queue is gone and
+   * others may be too, so all cached declarations are invalidated.
+   */
   #onReturned(correlationId: string): void {
     this.queues.invalidateAll()
     this.#unconfirmedPublishes.get(correlationId)?.(new Error('the queue does not exist'))

@@ -21,7 +21,10 @@ const retryDelayMs = 200
 const maxRetryDelayMs = 2_000
 /** Maximum number of unacknowledged messages per consumer. AMQP's prefetch count is a 16-bit field. */
 const maxPrefetch = 2 ** 16 - 1
-/** How long to hold a job whose key is stored on an unavailable node, before moving it to the back of the queue. */
+/**
+ * How long to hold a job before moving it to the back of the queue, when the broker node that stores the job's
+ * idempotency key is unavailable.
+ */
 const keyRetryDelayMs = 1_000
 /** Maximum expected difference between the clocks of two processes. */
 const maxClockSkewMs = 5_000
@@ -38,7 +41,10 @@ export interface BrokerDelivery extends Delivery {
   readonly consumer: BrokerConsumer
   /** Whether this job is known to own its idempotency key. */
   ownsKey: boolean
-  /** Whether this message is known to be the valid copy of the job's latest revision. */
+  /**
+   * Whether this message is known to be the one valid copy of the job, rather than a duplicate or a copy from before
+   * the job's last requeue.
+   */
   isLatest: boolean
 }
 
@@ -103,7 +109,7 @@ export class BrokerDeliveries {
   async settle({ id }: Delivery, store: (delivery: BrokerDelivery) => Promise<void>): Promise<void> {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
-    // Renew the key so that it lasts as long as the outcome.
+    // Renew the job's idempotency key so that it lasts as long as the outcome.
     await this.#renewKey(delivery)
     // After a lost connection, two workers may have run the job. The first outcome wins.
     const mayHaveRunTwice =
@@ -118,7 +124,8 @@ export class BrokerDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { header, isPossibleRedelivery } = delivery
-    // Another process may hold and requeue the same job, but only one of the two may republish it.
+    // Another process may hold a copy of this job and requeue it too, and only one of them may republish it. This copy
+    // isn't known to be the valid one, so nack it instead.
     if (isPossibleRedelivery && !delivery.isLatest) {
       return this.#releaseDelivery(delivery, () => delivery.channel.nack(delivery.message))
     }
@@ -135,8 +142,9 @@ export class BrokerDeliveries {
     if (delivery === undefined || !(await this.#claimRevision(delivery)) || !(await this.#claimKey(delivery)))
       return false
     if (!delivery.wasRequeued) return true
-    // The broker requeues jobs whenever a connection closes, even if their worker is still running. All requeues of one
-    // message are treated as a single attempt, so the job is republished to give it a fresh requeue count.
+    // The broker requeues a job whenever a connection closes, even if the job's worker is still running, and any number
+    // of such requeues is counted as a single attempt. Republish the job as a new message, so that its requeue count
+    // starts from zero.
     await this.requeue(delivery, 0, 'uncounted')
     return false
   }
@@ -166,7 +174,7 @@ export class BrokerDeliveries {
       tag = consumerTag
     })
     if (this.#closedChannels.has(channel)) throw new Error('the channel was closed')
-    // This attempt took too long, and a later one has already succeeded.
+    // This attempt to start the consumer took too long, and a retry has already succeeded.
     if (consumer.channel !== before) return void channel.close().catch(() => undefined)
     isStarted = true
     consumer.channel = channel
@@ -200,12 +208,16 @@ export class BrokerDeliveries {
 
   // ---- jobs
 
-  /** Holds a job and retries its checks until the broker responds, since a nack costs an attempt. Never rejects. */
+  /**
+   * Handles an incoming job message. The checks before delivery are retried until the broker responds, because giving
+   * up with a nack would cost the job an attempt. Never rejects.
+   */
   async #onMessage(consumer: BrokerConsumer, channel: Channel, message: ConsumeMessage): Promise<void> {
     const { messageId, headers = {} } = message.properties
     const header = decodeHeader(headers)
     const wasRequeued = getRequeueCount(message) > 0
-    // After a crash, the broker doesn't set the redelivered flag on messages that it had already delivered.
+    // After a crash, the broker doesn't set the redelivered flag on messages that it had already delivered, so any
+    // message that predates this connection may be a redelivery.
     const isOlder = Number(headers['sent'] ?? 0) < this.#deps.broker.connectedSince + maxClockSkewMs
     // A job that was delivered before it was due hasn't used an attempt.
     const counting = wasRequeued && header.dueAt - Date.now() < minDelayStepMs ? 'counted' : 'uncounted'
@@ -234,7 +246,7 @@ export class BrokerDeliveries {
     })
   }
 
-  /** Passes a job to its consumer, unless it is delayed or another job owns its key. */
+  /** Passes a job to its consumer, unless the job isn't due yet or another job owns its idempotency key. */
   async #deliverIfReady(held: BrokerDelivery): Promise<void> {
     const { header, consumer } = held
     const remainingMs = header.dueAt - Date.now()
@@ -256,8 +268,8 @@ export class BrokerDeliveries {
   }
 
   /**
-   * Checks whether a possible redelivery is the valid copy of the job's latest revision, and removes it from the queue
-   * if not.
+   * Checks whether a possibly redelivered message is the one valid copy of its job, by claiming it in the outcome
+   * stream. A duplicate or outdated copy is removed from the queue.
    */
   async #claimRevision(delivery: BrokerDelivery): Promise<boolean> {
     const isLatest = await this.#deps.outcomes.claim(getRevisionId(delivery.token, delivery.header), delivery.publishId)
@@ -270,9 +282,9 @@ export class BrokerDeliveries {
   // ---- keys
 
   /**
-   * Checks whether a job owns its key, and removes the job if not. If the broker can't determine the owner, the job
-   * moves to the back of the queue. The exception is a possible redelivery, which {@link BrokerDeliveries.isCurrent}
-   * checks again later.
+   * Checks whether a job owns its idempotency key, and removes the job from the queue if it doesn't. If the broker
+   * can't determine the owner, the job moves to the back of the queue. A possibly redelivered job is let through
+   * instead, because {@link BrokerDeliveries.isCurrent} checks it again later.
    */
   async #claimKey(delivery: BrokerDelivery): Promise<boolean> {
     const {
@@ -290,13 +302,13 @@ export class BrokerDeliveries {
     return false
   }
 
-  /** Renews the TTL of a job's key. */
+  /** Renews the TTL of a job's idempotency key. */
   async #renewKey({ token, header: { isKeyed, jobId } }: BrokerDelivery): Promise<void> {
     const isValid = !isKeyed || (await this.#deps.keys.claim(token, jobId))
     if (isValid === false) log('%s: its key has expired, and now belongs to another job', token)
   }
 
-  /** Renews the keys of all held jobs, so that they don't expire however long a job runs. */
+  /** Renews the idempotency keys of all held jobs, so that the keys don't expire however long a job runs. */
   async #renewKeys(): Promise<void> {
     for (const delivery of this.#heldJobs.values()) {
       if (delivery.ownsKey) {

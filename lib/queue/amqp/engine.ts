@@ -73,10 +73,10 @@ export async function open(
   if (!address.searchParams.has('heartbeat')) address.searchParams.set('heartbeat', String(heartbeatSeconds))
   const socket = {
     clientProperties: { connection_name: 'telepathine' },
-    // Otherwise, each small packet waits 40 ms for the broker to acknowledge earlier ones.
+    // Disable Nagle's algorithm, which would delay each small packet by 40 ms until earlier ones are acknowledged.
     noDelay: true,
     keepAlive: true,
-    // amqplib decodes non-ASCII credentials in a URL incorrectly.
+    // Pass the credentials explicitly, because amqplib decodes non-ASCII credentials in a URL incorrectly.
     ...(user === '' && password === '' ? undefined : { credentials: amqp.credentials.plain(user, password) }),
   }
   const connect: Connect = (signal) => amqp.connect(address.href, Object.assign({ signal }, socket))
@@ -195,7 +195,7 @@ export class AMQPEngine implements Engine {
     const filter = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
       headers?.['service'] === service && decodeDeadLetter(content) !== undefined
     const messages = await this.#browse('dead', { filter, limit })
-    // Keyed by revision, because a dead letter may have been published twice.
+    // Deduplicate by job revision, because a dead letter may have been published twice.
     const letters = new Map<string, DeadLetter>()
     for (const {
       content,
@@ -215,7 +215,7 @@ export class AMQPEngine implements Engine {
       const letter = decodeDeadLetter(content)
       if (letter === undefined) return false
       const header = decodeHeader(headers)
-      // If the key has expired, another job may own it by now.
+      // If the job's idempotency key has expired, another job may own it by now.
       const isValid = !header.isKeyed || (await this.#jobKeys.claim(token, header.jobId))
       if (isValid === undefined) {
         throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)
@@ -240,7 +240,10 @@ export class AMQPEngine implements Engine {
     })
   }
 
-  /** AMQP can count only waiting messages, and only in queues whose names this connection knows. */
+  /**
+   * Resolves to the job counts by job name. AMQP can count only waiting messages, and only in queues whose names this
+   * connection knows.
+   */
   async depths(): Promise<Depth[]> {
     return this.#broker.withRetry((connection) =>
       Promise.all(
@@ -301,13 +304,16 @@ export class AMQPEngine implements Engine {
     await this.#broker.close()
   }
 
-  /** Removes the dead letters with these tokens for which `handle` resolves to true. Resolves to the number removed. */
+  /**
+   * Calls `handle` for each dead letter with one of these tokens, and removes the dead letter if `handle` resolves to
+   * true. Resolves to the number removed.
+   */
   async #removeDeadLetters(
     tokens: readonly string[],
     handle: (message: ConsumeMessage) => Promise<boolean>,
   ): Promise<number> {
     const wanted = new Set<unknown>(tokens)
-    // The revisions removed so far. A duplicate of one of them is removed without calling `handle`.
+    // The job revisions removed so far. A duplicate of a removed dead letter is removed without calling `handle`.
     const removed = new Set<string>()
     await this.#browse('dead', {
       filter: ({ properties }) => wanted.has(properties.messageId),

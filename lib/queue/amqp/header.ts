@@ -4,7 +4,7 @@ import type { ConsumeMessage, MessagePropertyHeaders } from 'amqplib'
 /** A job's metadata, which is stored in the headers of its message. */
 export interface JobHeader {
   readonly attempt: number
-  /** Uniquely identifies the job, even among jobs with the same key. */
+  /** Uniquely identifies the job, even among jobs with the same idempotency key. */
   readonly jobId: string
   /** The number of times that the job has been requeued. */
   readonly serial: number
@@ -29,7 +29,7 @@ export function encodeHeader({ attempt, jobId, serial, isKeyed, dueAt }: JobHead
 
 /**
  * Returns an ID for a revision of a job. Each requeue creates a new revision. Several messages can have the same
- * revision if one was republished because its confirmation was lost.
+ * revision if a publisher confirm was lost and the publish was retried.
  */
 export function getRevisionId(token: string, { jobId, serial }: JobHeader): string {
   return `${token} ${jobId} ${serial}`

@@ -4,8 +4,8 @@ import { encodeHeader, type JobHeader, randomId } from './header.js'
 import { quorumOptions } from './queues.js'
 
 /**
- * The shortest delay queue. A delay is split into steps that are powers of two, and the consumer waits out any
- * remainder shorter than this.
+ * The delay of the shortest delay queue, in ms. A job's delay is split into steps that are powers of two, each with its
+ * own queue, and the consumer waits out any remainder shorter than this.
  */
 export const minDelayStepMs = 64
 const maxDelayStepMs = 2 ** 30
@@ -38,8 +38,7 @@ export class JobQueues {
   /**
    * Publishes a job to its queue, or to a delay queue if it isn't due yet.
    *
-   * @param isPossibleRedelivery whether the job comes from a possible redelivery, in which case another consumer may
-   *   publish it too
+   * @param isPossibleRedelivery whether another consumer may hold a copy of the job, and may therefore publish it too
    */
   async publish(
     { service, token, bytes }: { readonly service: string; readonly token: string; readonly bytes: Uint8Array },
@@ -48,8 +47,8 @@ export class JobQueues {
   ): Promise<void> {
     const { dueAt } = header
     await this.#broker.withRetry(async (connection, tries) => {
-      // A `sent` time of 0 marks the next delivery as a possible redelivery, because an unconfirmed earlier attempt may
-      // have been stored.
+      // The job may now be published twice, by another consumer or by an earlier attempt that was stored but not
+      // confirmed. In that case, a `sent` time of 0 makes the receiver treat the message as a possible redelivery.
       const sent = isPossibleRedelivery || tries > 0 ? 0 : Date.now()
       const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: randomId() } }
       const queue = await this.ensureQueue(connection, service)
@@ -67,8 +66,8 @@ export class JobQueues {
   async #ensureDelayExchange(connection: BrokerConnection, stepMs: number): Promise<string> {
     const name = this.#queueName(`later.${stepMs}`)
     await connection.queues.declareOnce(`later ${stepMs}`, async (channel) => {
-      // The remainder of the delay needs the shorter steps. Creating all of their queues together takes no longer than
-      // creating one.
+      // Also create the queues for all shorter delays, because the job passes through them for the rest of its delay.
+      // Creating them together takes no longer than creating one.
       const shorter = stepMs > minDelayStepMs ? this.#ensureDelayExchange(connection, stepMs / 2) : undefined
       const own = connection.queues.ensure(name, {
         messageTtl: stepMs,

@@ -8,9 +8,12 @@ import { parseArgumentMismatch } from './channel-error.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Timeout for a declaration. Since RabbitMQ 4.0, the broker spends a minute looking for a node that is down. */
+/**
+ * Timeout for declaring an idempotency key's queue. Since RabbitMQ 4.0, the broker keeps trying for a minute if the
+ * queue's node is down.
+ */
 const declareTimeoutMs = 5_000
-/** The queue argument that stores the ID of the job that owns the key. */
+/** The queue argument that is repurposed to store the ID of the job that owns an idempotency key. */
 const jobIdArgument = 'x-dead-letter-routing-key'
 
 /**
@@ -40,7 +43,7 @@ export class JobKeys {
     this.#keepMs = keepMs
   }
 
-  /** Whether a job with this key exists, or has an outcome. */
+  /** Whether an idempotency key is taken, either by an unfinished job or by one whose outcome is still retained. */
   isKnown(token: string): Promise<boolean> {
     return this.#broker.withRetry(async (connection) => {
       const { queues } = connection
@@ -48,7 +51,8 @@ export class JobKeys {
       // Probe with a message, because any declaration would reset the queue's TTL and extend the key's lifetime.
       const isDeliverable = await connection.isDeliverable(queue, this.#healthyQueue)
       if (isDeliverable !== undefined) return isDeliverable
-      // A queue that was destroyed by a crash never expires, so recreate it for the same job.
+      // The key's queue didn't respond, so a crash may have destroyed it. Such a queue never expires, so recreate it
+      // with the same owner.
       if (!(await queues.isDeclared(queue))) return false
       const jobId = await this.#declareKeyQueue(connection, queue, randomId())
       await queues.delete(queue)
@@ -58,8 +62,8 @@ export class JobKeys {
   }
 
   /**
-   * Claims a key for a job unless it already has an owner, and resolves to whether this job owns it. Resolves to
-   * undefined if the broker can't tell, which happens when the node that hosts the key's queue is down.
+   * Claims an idempotency key for a job unless it already has an owner, and resolves to whether this job owns it.
+   * Resolves to undefined if the broker can't tell, for example because the node that hosts the key's queue is down.
    */
   claim(token: string, jobId: string): Promise<boolean | undefined> {
     return this.#broker.withRetry(async (connection) => {
@@ -73,9 +77,9 @@ export class JobKeys {
   }
 
   /**
-   * Declares a key's queue on behalf of a job, and resolves to the ID of the job that declared it first. If the
-   * existing queue has other arguments that differ, such as its type or TTL, the declaration is retried with those
-   * values.
+   * Declares an idempotency key's queue on behalf of a job, and resolves to the ID of the job that declared it first.
+   * If the existing queue also differs in another argument, such as its type or TTL, the declaration is retried with
+   * the existing value.
    */
   async #declareKeyQueue(connection: BrokerConnection, queue: string, jobId: string): Promise<string | undefined> {
     const args: Record<string, string | number | undefined> = {

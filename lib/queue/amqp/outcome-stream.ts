@@ -10,17 +10,19 @@ import { reportToAll } from '../../common/warnings.js'
 const log = createDebug('telepathine:queue')
 
 const retryDelayMs = 200
-/** Message IDs with this prefix record that a job revision was superseded by a requeue. */
+/**
+ * A stream message whose ID has this prefix records that a job was requeued, so that older copies of it are invalid.
+ */
 const supersededPrefix = 'over '
 
 /**
  * The RabbitMQ stream that stores job outcomes. Any process that needs an outcome reads the whole stream, so all
- * processes see the same order.
+ * processes see its messages in the same order.
  *
- * That order also decides which copy of a job is valid. A job can be in a queue twice, either because it was
- * republished after the broker crashed before confirming it, or because it was requeued and the old message wasn't
- * acknowledged in time. A process therefore claims a possible redelivery in this stream before it starts the job, and
- * the first claim wins.
+ * That order also decides which copy of a job is valid. A job can be in a queue twice for two reasons: the broker
+ * crashed before confirming it, so the publish was retried, or the job was requeued and the old message wasn't
+ * acknowledged in time. Before a process starts a job that may be a duplicate, it therefore writes a claim to this
+ * stream, and the first claim wins.
  */
 export class OutcomeStream {
   readonly #broker: BrokerClient
@@ -48,7 +50,8 @@ export class OutcomeStream {
   }
 
   /**
-   * Warns if the stream was created with a shorter `keep`, as the broker cannot change an existing stream's retention.
+   * Warns if the stream's retention is shorter than the `keep` option. The broker can't change the retention of an
+   * existing stream.
    */
   async checkRetention(): Promise<void> {
     const retention = await this.#broker
@@ -63,7 +66,7 @@ export class OutcomeStream {
     reportToAll({ code: 'ERR_OPTION', subject: cause, cause, remedy: 'lower keep, or delete that stream' })
   }
 
-  /** Stores an outcome. An empty outcome revokes the previous one. */
+  /** Stores a job's outcome. Storing an empty outcome revokes the job's previous outcome. */
   async store(token: string, outcome: Uint8Array): Promise<void> {
     await this.#broker.withRetry(async (connection) => {
       await this.declare(connection)
@@ -73,7 +76,7 @@ export class OutcomeStream {
 
   async outcome(token: string): Promise<Uint8Array | undefined> {
     return this.#broker.withRetry(async (connection) => {
-      // Catches up even if an outcome is cached, because that outcome may have been revoked or replaced.
+      // Read to the end of the stream even if an outcome is cached, because it may have been revoked or replaced.
       await this.#catchUp(connection)
       return this.#cache.get(token)
     })
@@ -83,14 +86,14 @@ export class OutcomeStream {
     return startWatch(this.#cache.watch(token, listener), this.outcome(token), listener)
   }
 
-  /** Records that a job revision has been superseded by the next one. */
+  /** Records that a job has been requeued, which makes any remaining copy of this revision invalid. */
   async markSuperseded(revision: string): Promise<void> {
     await this.store(`${supersededPrefix}${revision}`, Buffer.from('over'))
   }
 
   /**
-   * Claims a job revision for the message with this ID. Resolves to false if the revision was superseded, or if a
-   * duplicate claimed it first.
+   * Tries to make the message with this ID the one valid copy of a job revision. Resolves to false if the job has since
+   * been requeued, or if a duplicate message was claimed first.
    */
   async claim(revision: string, id: string): Promise<boolean> {
     await this.store(`${claimPrefix}${revision}`, Buffer.from(id))

@@ -6,13 +6,19 @@ import type { OutcomeListener } from '../engine.js'
 /** Limits on the cache: the number of outcomes (`maxOutcomes`) and their total size (`maxOutcomeBytes`). */
 const maxOutcomes = 100_000
 const maxOutcomeBytes = 128 << 20
-/** How long to wait for a marker message to be read back from the stream. */
+/** How long a reader waits for its own marker message to be read back from the stream; see {@link markerPrefix}. */
 const markerTimeoutMs = 15_000
 
-/** Message IDs with this prefix identify markers, which a reader publishes to find out when it has caught up. */
+/**
+ * The message ID prefix of markers. A marker is an empty message that a reader publishes, and then waits for, to find
+ * out when it has read everything before it.
+ */
 export const markerPrefix = 'mark '
 
-/** Message IDs with this prefix identify claims. If several claims have the same ID, the first one wins. */
+/**
+ * The message ID prefix of claims. A claim selects which of several copies of a job may run. If several claims have the
+ * same ID, the first one wins.
+ */
 export const claimPrefix = 'claim '
 
 /** The newest outcomes and claims that this process has read from the stream. */
@@ -26,7 +32,7 @@ export class OutcomeCache {
   /** Whether the stream is being replayed. During a replay, the cache may contain outcomes that were later revoked. */
   #isReplaying = false
   #pendingCatchUp: Promise<void> | undefined
-  /** The number of markers written so far. */
+  /** The number of marker messages that `catchUp` has written so far. */
   #markerCount = 0
 
   constructor(keepMs: number) {
@@ -75,9 +81,9 @@ export class OutcomeCache {
   }
 
   /**
-   * Resolves once all messages currently in the stream have been read, by writing a marker and waiting for it to
-   * arrive. Calls made while a marker is in flight share the next one, because they may need messages that are newer
-   * than the current marker.
+   * Resolves once all messages currently in the stream have been read, by writing a marker message and waiting for it
+   * to arrive. A call can't reuse a marker that is already in flight, because it may need newer messages, so all such
+   * calls share the next marker.
    */
   async catchUp(writeMarker: (marker: string) => Promise<void>): Promise<void> {
     const current = this.#pendingCatchUp
@@ -108,7 +114,7 @@ export class OutcomeCache {
     }
   }
 
-  /** Clears the cache before the stream is replayed. Lookups return nothing until the next marker arrives. */
+  /** Clears the cache before the stream is replayed. Lookups return nothing until `catchUp` has completed. */
   restart(): void {
     this.#isReplaying = true
     this.#entries.clear()

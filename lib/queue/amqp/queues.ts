@@ -13,8 +13,8 @@ const lockRetryMs = 100
 /** RESOURCE_LOCKED: the queue belongs to another connection. */
 const resourceLockedCode = 405
 /**
- * A quorum queue drops a message that has been requeued this many times, so the value is too high to be reached.
- * Without an explicit limit, newer brokers would apply their default.
+ * A quorum queue drops a message that has been requeued this many times. Jobs must never be dropped, so the limit is
+ * too high to be reached. Without an explicit limit, newer brokers would apply their default.
  */
 const deliveryLimit = 1_000_000_000
 
@@ -30,8 +30,9 @@ export const quorumOptions: Options.AssertQueue = {
 export const classicOptions: Options.AssertQueue = { durable: true, arguments: { 'x-queue-type': 'classic' } }
 
 /**
- * Makes a queue deliver to one consumer at a time, in the order in which they subscribed. Quorum queues don't support
- * exclusive consumers, so two readers would otherwise get half of the messages each and wait forever for the rest.
+ * Returns the options with single active consumer enabled, so that the queue delivers to one consumer at a time, in
+ * subscription order. Quorum queues don't support exclusive consumers, so two readers would otherwise get half of the
+ * messages each and wait forever for the rest.
  */
 export function withSingleConsumer(options: Options.AssertQueue): Options.AssertQueue {
   return { ...options, arguments: { ...options.arguments, 'x-single-active-consumer': true } }
@@ -92,7 +93,8 @@ export class QueueDeclarations {
   }
 
   /**
-   * Declares a queue without the crash protection of `ensure`. The result isn't cached, because the queue may expire.
+   * Declares a queue without the crash protection of `ensure`. Every call goes to the broker, because the queue may
+   * have expired since the last one.
    */
   async declare(queue: string, options: Options.AssertQueue): Promise<void> {
     await this.#runOnSharedChannel((channel) => channel.assertQueue(queue, options))
@@ -201,7 +203,10 @@ export class QueueDeclarations {
     }
   }
 
-  /** Deletes an unmarked queue if it is empty, because a crash may have made it unusable. */
+  /**
+   * Deletes a queue if it is empty. Called for a queue that isn't marked as crash-safe, because a crash may have made
+   * it unusable.
+   */
   async #deleteIfEmpty(queue: string): Promise<void> {
     const isDeclared = await this.isDeclared(queue)
     if (isDeclared && (await this.count(queue)) === 0)

@@ -8,8 +8,8 @@ import type { TypedTable } from './table.js'
 
 const rowFormatVersion = 1
 /**
- * When a new ID is stored, this many other IDs are checked and removed if their jobs have finished. Because IDs are
- * hashes, about one entry in this many is stale.
+ * When a new `dedupe` ID is stored, this many neighboring IDs are checked, and removed if their jobs have finished. IDs
+ * are hashes, so this is a random sample, which keeps the fraction of stale entries at about 1 in `cleanupBatchSize`.
  */
 const cleanupBatchSize = 4
 
@@ -22,7 +22,7 @@ export class DedupeTable {
   readonly #table: TypedTable
   readonly #isUnfinished: (token: string) => boolean
 
-  /** @param isUnfinished returns whether a job is waiting, held or a dead letter */
+  /** @param isUnfinished returns whether a job is waiting, held by a consumer or a dead letter */
   constructor(table: TypedTable, isUnfinished: (token: string) => boolean) {
     this.#table = table
     this.#isUnfinished = isUnfinished

@@ -71,23 +71,23 @@ export interface EmbeddedHost {
   transaction(act: () => void): Promise<unknown>
   /** Makes subsequent reads see everything that other processes have written so far. */
   refresh(): void
-  /** Called after a read, when its snapshot is no longer needed. */
+  /** Called after a read, so that the host can release the database snapshot that it used. */
   releaseSnapshot?(): void
   /** Called when a read fails. */
   onReadError?(): void
-  /** Sends notices to all other processes. */
+  /** Sends change notifications (see `notices.ts`) to all other processes that have the queue open. */
   notify(lines: readonly string[]): void
   /** Called after a dead process has been removed from the table. */
   cleanUpProcess?(process: string): Promise<void>
-  /** Called after the last transaction. */
+  /** Closes the host. Called after the last transaction. */
   close(): Promise<void>
 }
 
 /** Delay before retrying a failed attempt to reclaim a dead process's jobs. */
 const retryDelayMs = 1_000
-/** Maximum number of scans for one page of jobs when `isBounded` is set. */
+/** Maximum number of table scans used to fill one page of a job listing, if the `isBounded` option is set. */
 const maxScansPerPage = 10
-/** Maximum number of job names for which `#countJobs` reads the first waiting jobs. */
+/** Maximum number of job names for which `#countJobs` looks up the longest-waiting jobs. */
 const maxJobNamesInspected = 1_000
 
 export class EmbeddedEngine implements Engine, SiblingListener {
@@ -136,8 +136,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   readonly #consumers: LocalConsumers
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /**
-   * The tokens of jobs that this process is storing or has just stored. A token is removed when a notice reports its
-   * outcome.
+   * The tokens of jobs that this process is storing or has just stored. These jobs can't have an outcome yet, so
+   * `watch` skips the lookup. A token is removed early if a notice reports its outcome.
    */
   readonly #justAddedTokens = new Set<string>()
   #tokensToUntrack: string[] = []
@@ -191,8 +191,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   async join(): Promise<void> {
-    // Nothing to publish, because the operating system reports dead processes more reliably than cluster membership
-    // does.
+    // There is no need to record the peer's name, because the operating system reports dead processes more reliably
+    // than cluster membership does.
   }
 
   async add(job: NewJob): Promise<AddResult> {
@@ -201,7 +201,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
       for (;;) {
         const result = await this.#writer.write((jobStore, now) => {
           const added = jobStore.add(job, now)
-          // Another process may finish the job before this process learns of the commit.
+          // Track the token before the commit, because another process may finish the job before this process learns
+          // that the commit succeeded.
           if (added !== 'dropped' && added !== 'again') this.#justAddedTokens.add(token)
           return added
         })
@@ -245,8 +246,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     let listeners = this.#watches.get(token)
     if (listeners === undefined) this.#watches.set(token, (listeners = new Set()))
     listeners.add(listener)
-    // A job that was just stored has no outcome yet. Skipping the read helps most callers, because they start waiting
-    // immediately.
+    // A job that was just stored has no outcome yet, so skip the read. This is the common case, because most callers
+    // start watching right after adding the job.
     const known = this.#justAddedTokens.has(token) ? undefined : await this.outcome(token)
     if (known !== undefined) listener(known)
     return () => {
@@ -293,8 +294,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     const readiness = await this.#writer.write((jobStore, now) => jobStore.readiness(held, after, now))
     if (readiness !== 'waits') return readiness
     await this.#consumers.refund(delivery)
-    // A process whose clock is past the job's expiry cuts every delay short, so only the process that holds the job can
-    // throttle the dependency checks.
+    // If another process's clock is already past this job's expiration time, that process makes the job ready again
+    // immediately after every requeue. Sleep here to keep the dependency checks from becoming a busy loop.
     const { clock } = this.#host
     if (this.#read(() => this.#jobStore.isBeforeRecheck(held.token, clock.wall())))
       await sleep(clock, recheckDelayMs(0))
@@ -381,8 +382,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   /**
-   * Removes a token from `#newTokens` on the next tick, so that the caller that added the job can start watching it
-   * first.
+   * Removes a token from `#justAddedTokens` on the next tick, so that the caller that added the job can start watching
+   * it first.
    */
   #untrackNewToken(token: string): void {
     if (this.#tokensToUntrack.push(token) > 1) return
@@ -396,7 +397,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     if (this.#closePromise !== undefined) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
   }
 
-  /** Reads the latest state, which other processes may have changed. */
+  /** Runs `read` against a fresh snapshot of the table, so that it sees the writes of other processes. */
   #read<T>(read: () => T): T {
     this.checkOpen()
     try {
@@ -432,7 +433,10 @@ export class EmbeddedEngine implements Engine, SiblingListener {
       queueMicrotask(() => this.#notifyOutcomeWatchers())
   }
 
-  /** Reads the outcomes for a batch of notices together, because refreshing the snapshot costs more than a read. */
+  /**
+   * Passes newly announced outcomes to their watchers. The outcomes are read together, because refreshing the database
+   * snapshot costs more than a read.
+   */
   #notifyOutcomeWatchers(): void {
     const tokens = this.#settledTokens
     this.#settledTokens = []
@@ -446,7 +450,10 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     tokens.forEach((token, at) => this.#watches.get(token)?.forEach((listener) => listener(outcomes[at])))
   }
 
-  /** Rechecks jobs, locks, expiring items and watched outcomes. Called when notices may have been missed. */
+  /**
+   * Rechecks jobs, locks, expiring items and watched outcomes. Called when change notifications from other processes
+   * may have been missed.
+   */
   #recheckAll(): void {
     this.#justAddedTokens.clear()
     this.#consumers.checkCancelled()
@@ -466,7 +473,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   async #reclaimDeadProcess(process: string): Promise<void> {
     if (this.#closePromise !== undefined) return
     try {
-      // The process may have been killed between a commit and its notices, so any change may have been missed.
+      // The process may have been killed after a commit but before notifying the others, so recheck everything.
       this.#recheckAll()
       if (!this.#read(() => this.#jobStore.processes()).includes(process)) return await this.#locks.checkOrphans()
       await this.#writer.write((jobStore, now, notices) => {

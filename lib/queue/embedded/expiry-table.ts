@@ -55,14 +55,17 @@ export class ExpiryTable {
     return true
   }
 
-  /** Starts a transaction. The sweep runs first, because the transaction may reuse the keys of expired outcomes. */
+  /**
+   * Starts a transaction, and removes expired outcomes if a sweep is due. The sweep runs first, because the transaction
+   * may reuse the idempotency keys of those outcomes.
+   */
   beginTransaction(now: number): void {
     this.#pendingGroup = undefined
     if (now < this.#nextSweepAt && now > this.#nextSweepAt - sweepIntervalMs) return
     this.#nextSweepAt = this.sweep(now) ? now : now + sweepIntervalMs
   }
 
-  /** Writes the expiration entry for the current transaction, if it added anything. */
+  /** Writes one expiration entry for all outcomes and blobs that the current transaction added, if there are any. */
   flush(nextSeq: () => number): void {
     if (this.#pendingGroup === undefined) return
     const { at, tokens, blobs } = this.#pendingGroup
@@ -70,7 +73,7 @@ export class ExpiryTable {
   }
 
   #firstExpired(now: number): TableEntry<'fade'> | undefined {
-    // End the range at `now` so that an unexpired entry is never decoded, which is slow.
+    // End the range at `now`, so that no time is spent decoding an entry that hasn't expired.
     const [entry] = this.#table.scan(['fade'], ['fade', now], 1)
     return entry
   }

@@ -5,7 +5,10 @@
 import { firstAttempt, parkedAttempt } from '../attempts.js'
 import type { Key, Row, TypedTable } from './table.js'
 
-/** Maximum number of jobs in a batch. The whole batch is rewritten whenever some of its jobs are settled. */
+/**
+ * Maximum number of held jobs that share one table entry. The whole entry is rewritten whenever some of its jobs are
+ * settled.
+ */
 export const maxBatchSize = 64
 
 /** A job that a process holds. */
@@ -21,9 +24,15 @@ export interface HeldJob {
   readonly batch: number
 }
 
-/** A job that was held by a process that has closed the queue or died. If it died, `attempt` is treated as used. */
+/**
+ * A job that was held by a process that has closed the queue or died. If the process died, the attempt numbered
+ * `attempt` is treated as used.
+ */
 export interface OrphanedJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses' | 'batch'> {
-  /** False if the job was parked, or if its process runs a release that doesn't track this. */
+  /**
+   * Whether the job is known to have started. False if it was parked (held but not started), or if its process runs a
+   * release that doesn't track this.
+   */
   readonly hasStarted: boolean
 }
 
@@ -66,7 +75,7 @@ export class HeldTable {
     return this.#getBatch(['held', process, batch]).attempts.has(token)
   }
 
-  /** Records that a process tracks worker losses for the jobs that it holds. */
+  /** Records that a process writes `losses` entries, which count how often each of its held jobs has lost a worker. */
   registerProcess(process: string): void {
     this.#table.put(lossTrackingKey(process), [0, false])
   }
@@ -91,7 +100,10 @@ export class HeldTable {
     return undefined
   }
 
-  /** Removes and returns all jobs held by a process whose `life` entry has been deleted. */
+  /**
+   * Removes and returns all jobs held by a process. The process must already be unregistered, that is, have no `life`
+   * entry.
+   */
   removeProcess(process: string): OrphanedJob[] {
     for (const { key } of this.#table.all(['held', process])) this.#getBatch(key)
     const tracksLosses = this.#table.has(lossTrackingKey(process))
@@ -105,7 +117,7 @@ export class HeldTable {
       held.attempts.clear()
       held.isChanged = true
     }
-    // Earlier releases leave `losses` entries behind when they remove a process.
+    // Clean up the `losses` entries of all unregistered processes, because earlier releases leave them behind.
     for (const { key } of this.#table.all(['losses'])) {
       const [, holder] = key
       if (!this.#table.has(['life', holder])) this.#table.remove(key)

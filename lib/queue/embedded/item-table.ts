@@ -5,8 +5,8 @@ import { type Key, type Row, type Table, type TableEntry, TypedTable } from './t
 
 const rowFormatVersion = 1
 /**
- * Limits on the number of items (`maxPageItems`) and bytes (`maxPageBytes`) in a page, so that a page blocks neither
- * the event loop nor other writers.
+ * Limits on the number of items (`maxPageItems`) and bytes (`maxPageBytes`) that one listing, clear or sweep step
+ * processes, so that it doesn't block the event loop or other writers for long.
  */
 const maxPageItems = 1_000
 const maxPageBytes = 16 << 20
@@ -18,12 +18,20 @@ export class ItemTable {
     this.#table = new TypedTable(table)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
+  /**
+   * Returns an item, or undefined if it is missing or has expired.
+   *
+   * @throws TelepathineError `ERR_QUEUE` if a later release stored the item
+   */
   get(store: string, key: string, now: number): Item | undefined {
     return toLiveItem(this.#table.get(['item', encodeKeyPart(store), encodeKeyPart(key)]), now)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
+  /**
+   * Sets or removes an item, provided that it has the expected revision.
+   *
+   * @throws TelepathineError `ERR_QUEUE` if a later release stored the item
+   */
   change(store: string, key: string, { value, revision }: ItemChange, now: number): ItemResult {
     const [hexStore, hexKey] = [encodeKeyPart(store), encodeKeyPart(key)]
     const tableKey: Key<'item'> = ['item', hexStore, hexKey]

@@ -37,11 +37,14 @@ export const maxPriority = 10
 
 /** Maximum number of delayed jobs that one transaction makes ready. */
 const maxPromotedJobs = 1_000
-/** Maximum number of jobs with other job names that one call to `list` skips. */
+/**
+ * Maximum number of non-matching jobs that one call to `list` skips before it returns. Delayed jobs aren't indexed by
+ * job name, so a listing has to skip those with other names.
+ */
 const maxSkippedJobs = 2_000
 /**
- * The expiration time of a deduplicated job that waits for the running job with the same ID. That wait never expires,
- * and this value distinguishes it from the wait of a job with the `after` option.
+ * The expiration time used when a deduplicated job waits for the running job with the same `dedupe` ID. This kind of
+ * wait never expires, and the sentinel value distinguishes it from a wait caused by the `after` option.
  */
 const successorExpiry = Number.MAX_VALUE
 
@@ -49,7 +52,7 @@ const successorExpiry = Number.MAX_VALUE
 type StoredJob = ReturnType<typeof parseJobRow>
 
 export class EmbeddedJobStore {
-  /** The job names for which the current transaction has queued a ready or delayed job. */
+  /** The names of the jobs that the current transaction has made ready or delayed. */
   readonly queuedJobNames = new Set<string>()
   readonly #table: TypedTable
   readonly #counts: CountTable
@@ -70,9 +73,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Adds a job. Returns `dropped` if a job with the same key exists. Returns `again` if the key has only an outcome
-   * that may have expired, in which case the caller should retry in the next transaction, which removes more expired
-   * outcomes.
+   * Adds a job. Returns `dropped` if a job with the same idempotency key exists. Returns `again` if all that remains of
+   * that job is an outcome that may have expired. The caller should then retry in the next transaction, which removes
+   * more expired outcomes.
    */
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, isKeyed, after } = added
@@ -90,9 +93,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Implements {@link EngineDeduping.add}. If a job with the same ID is running, the new job (its successor) waits for
-   * it like any other dependency, so workers on release 1.2.0 can unblock it too. The successor's payload lists no
-   * dependency, so it runs even if the earlier job fails.
+   * Implements {@link EngineDeduping.add}. If a job with the same `dedupe` ID is running, the new job (its successor)
+   * is stored as depending on the running job, so workers on release 1.2.0 can unblock it too. The successor's payload
+   * lists no dependency, so it runs even if the earlier job fails.
    */
   dedupe(added: DedupedJob, now: number): string {
     const latest = this.#dedupeTable.get(added.id)
@@ -128,7 +131,9 @@ export class EmbeddedJobStore {
     else this.#enqueueDependent([token, firstAttempt], job, wait, now)
   }
 
-  /** Claims up to `limit` jobs with a job name for a process. Quarantined jobs are skipped. */
+  /**
+   * Claims up to `limit` ready jobs named `service` for a process. Quarantined jobs (see `quarantine.ts`) are skipped.
+   */
   take(service: string, process: string, limit: number): HeldJob[] {
     return this.#claimEntries(
       [...this.#table.scan(['ready', service], ['ready', service, maxPriority], limit)],
@@ -137,8 +142,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Claims and parks the first quarantined job with a job name. If an earlier release has moved the job, it is treated
-   * as an ordinary job.
+   * Claims the first quarantined job named `service`, and marks it as not started yet. A job that an earlier release
+   * has moved has no count of lost workers, so it is claimed as an ordinary job.
    */
   takeQuarantined(service: string, process: string): HeldJob[] {
     return this.#claimEntries([...this.#table.scan(['ready', service, quarantineRank], ['ready', service], 1)], process)
@@ -177,7 +182,7 @@ export class EmbeddedJobStore {
     }
   }
 
-  /** Returns the first ready job with a job name whose rank is at least `fromRank`. */
+  /** Returns the first ready job named `service` whose rank is at least `fromRank`. Rank 0 is the highest priority. */
   firstReady(service: string, fromRank = 0): { token: string; rank: number; seq: number } | undefined {
     const [head] = [...this.#table.scan(['ready', service, fromRank], ['ready', service], 1)]
     if (head === undefined) return undefined
@@ -215,7 +220,8 @@ export class EmbeddedJobStore {
     const job = this.#getJob(token)
     if (!this.#releaseHeldJob(held) || job === undefined) return false
     this.#table.put(['dead', service, job.seq], [token, outcome])
-    // The rank is reset now, because an earlier release may be the one that retries the job.
+    // Take the job out of quarantine now, because the dead letter may be retried by an earlier release, which wouldn't
+    // reset its rank.
     if (job.rank >= quarantineRank) this.#setRankTier(token, 0)
     this.#counts.change(service, JobState.dead, 1)
     if (this.#dependencyWaits.isUsed)
@@ -228,7 +234,7 @@ export class EmbeddedJobStore {
     if (this.#heldJobs.has(held)) this.#heldJobs.put(held, 'parked')
   }
 
-  /** Records that a parked job is starting. Returns false if it is no longer held. */
+  /** Records that a held job that was waiting to start is now starting. Returns false if it is no longer held. */
   unpark(held: HeldJob): boolean {
     if (!this.#heldJobs.has(held)) return false
     this.#heldJobs.put(held, 'begun')
@@ -268,7 +274,8 @@ export class EmbeddedJobStore {
       return { ...job, state: dueAt === undefined ? 'waiting' : 'delayed', attempts: attempt - 1, dueAt }
     }
     const attempts = this.#heldJobs.attemptOf(token)
-    // Releases up to 1.1.0 do not store the due time of a retry with the job.
+    // A job that isn't found anywhere must be delayed: releases up to 1.1.0 don't store a retry's due time with the
+    // job, so the lookup above misses it.
     return attempts === undefined ? { ...job, state: 'delayed' } : { ...job, state: 'running', attempts }
   }
 
@@ -288,8 +295,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Delays a ready job again if one of its dependencies has been revived. Otherwise, it would be reported as waiting
-   * until a worker claimed it.
+   * Moves a ready job back to the delayed jobs if it has to wait again, because a dead letter that it depends on was
+   * retried. Otherwise, the job would be reported as waiting until a worker claimed it.
    */
   #delayIfBlocked(token: string, now: number): void {
     const job = this.#getJob(token)
@@ -309,8 +316,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Implements {@link EngineLists.page}. `isTruncated` is set if the scan stopped after skipping many jobs with other
-   * job names, in which case it can be continued from `next`.
+   * Implements {@link EngineLists.page}. `isTruncated` is set if the scan stopped early after skipping `maxSkippedJobs`
+   * jobs with other names. It can then be continued from `next`.
    */
   list(
     service: string,
@@ -353,8 +360,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Returns when a delayed job is due, or undefined if it isn't delayed. This is slow if there are many delayed jobs
-   * and an earlier release scheduled this job's retry.
+   * Returns when a delayed job is due, or undefined if it isn't delayed. If an earlier release scheduled the job's
+   * retry, this has to scan all delayed jobs, which can be slow.
    */
   findDueTime(token: string): number | undefined {
     const job = this.#getJob(token)
@@ -401,8 +408,8 @@ export class EmbeddedJobStore {
   // ---- cancelled jobs whose handlers still run
 
   /**
-   * Blocks the deduplicated job that follows a cancelled job, until the process running the cancelled job has settled
-   * it or is gone.
+   * Called when a running job is cancelled. Blocks the next job with the same `dedupe` ID until `process` has settled
+   * the cancelled job or is gone, so that the two don't run concurrently.
    */
   #blockSuccessor(token: string, process: string): void {
     if (!this.#dependencyWaits.isUsed || this.#table.get(['life', process]) !== 2) return
@@ -412,7 +419,7 @@ export class EmbeddedJobStore {
     if (successor !== undefined) this.#table.put(['lingers', token], [process, successor])
   }
 
-  /** Unblocks the deduplicated job that follows a cancelled job, if there is one. */
+  /** Unblocks the job, if any, that is waiting for a cancelled job with the same `dedupe` ID to stop running. */
   unblockSuccessor(token: string): void {
     const [, successor] = this.#table.take(['lingers', token]) ?? []
     if (successor !== undefined) this.#wakeDependent(successor)
@@ -432,7 +439,10 @@ export class EmbeddedJobStore {
     return wait !== undefined && this.#dependencyWaits.hasDependenciesMet(token, wait)
   }
 
-  /** Whether a held job with an expiration time became ready before its next dependency check was due. */
+  /**
+   * Whether a job was delivered before its next dependency check was due. Always false for a job without an expiration
+   * time.
+   */
   isBeforeRecheck(token: string, now: number): boolean {
     const wait = this.#getWait(token)
     return wait !== undefined && wait.expiresAt < successorExpiry && now < wait.due
@@ -460,7 +470,7 @@ export class EmbeddedJobStore {
     return this.#dependencyWaits.get(token, this.#getJob(token)?.seq ?? 0)
   }
 
-  /** Queues a job that has dependencies: as delayed if it still has to wait for them, and otherwise as ready. */
+  /** Queues a job that has dependencies. The job is delayed if it still has to wait for them, and ready otherwise. */
   #enqueueDependent(row: WaitingRow, job: StoredJob, wait: DependencyWait, now: number): void {
     const [token] = row
     const isOver =
@@ -501,7 +511,7 @@ export class EmbeddedJobStore {
     return this.#counts.depths()
   }
 
-  /** Returns the value of {@link JobCounts.heads} for a job name. */
+  /** Returns the first waiting job of each priority, in the form described by {@link JobCounts.heads}. */
   heads(service: string): (number | Uint8Array)[] {
     const heads: (number | Uint8Array)[] = []
     for (let head = this.firstReady(service); head !== undefined; head = this.firstReady(service, head.rank + 1)) {
@@ -513,8 +523,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Summarizes the first delayed jobs that are past due, by job name. Such jobs stay delayed as long as no process is
-   * consuming jobs.
+   * Counts the delayed jobs that are past due, and finds the earliest due time, by job name. At most `maxPromotedJobs`
+   * jobs are scanned. Overdue jobs stay delayed as long as no process is consuming jobs.
    */
   overdue(now: number): Map<string, { count: number; readonly dueAt: number }> {
     const overdue = new Map<string, { count: number; readonly dueAt: number }>()
@@ -653,7 +663,10 @@ export class EmbeddedJobStore {
     return undefined
   }
 
-  /** Moves a stored job that isn't ready to another tier of ranks; see {@link quarantineRank}. */
+  /**
+   * Moves a job into quarantine (tier 1 or 2) or out of it (tier 0) by changing its rank; see {@link quarantineRank}.
+   * The job must not be ready, because a ready job's table key contains its rank.
+   */
   #setRankTier(token: string, tier: 0 | 1 | 2): StoredJob {
     const [service, rank, ...rest] = this.#table.get(['job', token]) as JobRow
     return this.#putJobRow(token, [service, (rank % quarantineRank) + tier * quarantineRank, ...rest])

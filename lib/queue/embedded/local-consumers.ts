@@ -33,24 +33,31 @@ interface LocalConsumer {
   isClaiming: boolean
   isStopped: boolean
   /**
-   * Whether a job was settled too late for the in-flight claim to reuse its slot, so that another claim must follow.
+   * Whether to claim jobs again as soon as the current claim completes. Set when a job is settled during a claim,
+   * because that claim may not see the freed slot.
    */
   needsAnotherClaim: boolean
-  /** Whether a job in the in-flight claim may have been cancelled before it is delivered. */
+  /**
+   * Whether a cancellation was reported while this consumer was claiming jobs. If so, the claimed jobs are rechecked
+   * before delivery.
+   */
   isClaimStale: boolean
-  /** Callbacks to run when the in-flight claim completes. */
+  /** Callbacks to run when this consumer's current transaction for claiming jobs completes. */
   readonly onIdle: (() => void)[]
 }
 
 interface LocalDelivery extends Delivery {
   readonly held: HeldJob
   consumer: LocalConsumer
-  /** Whether the job's slot has been released because its settlement is committed or being committed. */
+  /**
+   * Whether the job no longer occupies one of its consumer's slots, because the write that settles it is committed or
+   * being committed.
+   */
   isSlotReleased: boolean
   hasPermit: boolean
 }
 
-/** An operation within a transaction on a job that this process holds. */
+/** A write operation on a job that this process holds. It runs inside a transaction. */
 export type HeldJobOperation<T> = (held: HeldJob, ...args: Parameters<WriteOperation<void>>) => T
 
 export interface LocalConsumersDeps {
@@ -74,15 +81,18 @@ export class LocalConsumers {
   readonly #consumers = new Set<LocalConsumer>()
   /** The consumers by job name, as truncated by {@link toNoticeName}. */
   readonly #consumersByJobName = new Map<string, Set<LocalConsumer>>()
-  /** Consumers that poll again when the timer fires, because of an error, a pause or a rate limit. */
+  /**
+   * Consumers that were stopped from claiming jobs by an error, a pause or a rate limit. They poll again when the poll
+   * timer fires.
+   */
   readonly #postponedConsumers = new Set<LocalConsumer>()
   readonly #heldJobs = new Map<number, LocalDelivery>()
   readonly #parkedJobs = new Set<LocalDelivery>()
   readonly #controlsReader = new JobControlReader()
-  /** Consumers for which there may be quarantined jobs. */
+  /** Consumers whose job name may have quarantined jobs waiting; see `quarantine.ts`. */
   readonly #quarantineCandidates = new Set<LocalConsumer>()
   readonly #quarantineSlot: QuarantineSlot<LocalDelivery>
-  /** The consumer whose in-flight claim includes a quarantined job. */
+  /** The consumer that is currently claiming a quarantined job, if any. */
   #quarantineClaimer: LocalConsumer | undefined
   #lastId = 0
   #isClosing = false
@@ -111,7 +121,8 @@ export class LocalConsumers {
     const named = this.#consumersByJobName.get(name) ?? new Set()
     this.#consumersByJobName.set(name, named.add(consumer))
     this.#consumers.add(consumer)
-    // The new consumer takes over a stopped consumer's jobs, or the two together could exceed the concurrency.
+    // Transfer the jobs that a stopped consumer still holds to the new consumer. Otherwise, the two together could
+    // exceed the concurrency limit.
     for (const delivery of this.#heldJobs.values()) {
       if (delivery.service !== service || !delivery.consumer.isStopped) continue
       delivery.consumer = consumer
@@ -138,12 +149,15 @@ export class LocalConsumers {
     this.#cancelTimer?.()
   }
 
-  /** Requeues the parked jobs. Must run in the transaction that unregisters this process. */
+  /**
+   * Requeues the jobs that this process holds but hasn't started. Must run in the transaction that unregisters this
+   * process.
+   */
   requeueParked(now: number): void {
     for (const { held } of this.#parkedJobs) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
 
-  /** Returns the pauses and limits. Call it inside a read or a transaction. */
+  /** Returns the pause states and rate limits of all job names. Must be called inside a read or a transaction. */
   rules(): JobControls {
     const { records } = this.#deps
     return this.#controlsReader.read(records.get(pausesRecordName), records.get(limitsRecordName))
@@ -151,16 +165,18 @@ export class LocalConsumers {
 
   // ---- claiming jobs
 
-  /** Claims runnable jobs with one job name, or with any, for the consumers that have free slots. */
+  /**
+   * Claims runnable jobs for the consumers that have free slots. If `service` is given, only consumers of that job name
+   * are polled.
+   */
   poll(service?: string): void {
     this.#poll(service === undefined ? this.#consumers : (this.#consumersByJobName.get(toNoticeName(service)) ?? []))
   }
 
-  /** Polls for jobs for these consumers, and for delayed jobs with any job name that have become due. */
+  /** Polls for jobs for these consumers. Also checks whether any delayed job has become due, whatever its name. */
   #poll(consumers: Iterable<LocalConsumer>): void {
     for (const consumer of consumers) if (!consumer.isStopped) this.#quarantineCandidates.add(consumer)
-    // A consumer that can't claim jobs now polls again when its in-flight claim completes or one of its jobs is
-    // settled.
+    // Skip busy consumers. Each of them polls again when it finishes claiming jobs or one of its jobs is settled.
     const available = [...consumers].filter(canClaim)
     const anyAvailable = available[0] ?? this.#findAvailableConsumer()
     if (anyAvailable === undefined) return
@@ -182,7 +198,7 @@ export class LocalConsumers {
     const { jobStore, clock } = this.#deps
     const now = Math.floor(clock.wall())
     const due = jobStore.nextDue()
-    // Any claim makes the due jobs ready, and the resulting notices wake the other consumers.
+    // Any consumer will do, because every claim transaction makes all due jobs ready and notifies their consumers.
     if (due <= now) void this.#claimJobs(anyAvailable)
     else if (due !== Infinity) this.#schedulePoll(due + 1 - now)
     for (const consumer of available) {
@@ -201,8 +217,8 @@ export class LocalConsumers {
   }
 
   /**
-   * Returns the consumer that may claim a quarantined job now, which is the one whose job comes first across all job
-   * names.
+   * Returns the consumer that may claim a quarantined job now, if any. Quarantined jobs are claimed one at a time, in
+   * queue order across all job names.
    */
   #nextQuarantineClaimer(now: number): LocalConsumer | undefined {
     if (!this.#quarantineSlot.isFree || this.#quarantineClaimer !== undefined) return undefined
@@ -243,8 +259,8 @@ export class LocalConsumers {
     const perSecond = limits.get(service)
     if (paused.has(service)) return Infinity
     if (perSecond === undefined) return now
-    // A rate-limited consumer with a parked job claims no more jobs, or they would all start in a burst when slots free
-    // up.
+    // A rate-limited consumer claims no more jobs while it holds one that hasn't started. Otherwise, its held jobs
+    // would all start in a burst when slots free up.
     for (const parked of this.#parkedJobs) if (parked.consumer === consumer) return Infinity
     return rateLimiter.nextStartAt(getLastStart(this.#deps.records.get(rateRecordName(service))), perSecond, now)
   }
@@ -273,7 +289,8 @@ export class LocalConsumers {
       if (!consumer.isClaimStale || this.#isHeld(held)) this.#deliver(consumer, held, hasPermit)
       else this.#dropCancelledJob(held)
     }
-    // Cleared only after the deliveries, because a job that is settled during its delivery sets `needsAnotherClaim`.
+    // Clear `isClaiming` only after the deliveries, so that a job that is settled during its delivery sets
+    // `needsAnotherClaim` instead of starting a concurrent claim.
     consumer.isClaiming = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
     if (this.#quarantineClaimer === consumer) this.#quarantineClaimer = undefined
@@ -293,8 +310,8 @@ export class LocalConsumers {
   }
 
   /**
-   * Unblocks the deduplicated job that follows a job that was cancelled before delivery. Settling would normally do
-   * that, but an undelivered job is never settled.
+   * Handles a job that was cancelled after being claimed but before delivery, by unblocking the next job with the same
+   * `dedupe` ID. Settling the job would normally do that, but an undelivered job is never settled.
    */
   #dropCancelledJob(held: HeldJob): void {
     const { writer, clock } = this.#deps
@@ -361,8 +378,8 @@ export class LocalConsumers {
   }
 
   /**
-   * Whether this process still holds a job. Returns true if the queue can't be read, which is safe because a cancelled
-   * job keeps its outcome anyway.
+   * Whether this process still holds a job. Returns true if the queue can't be read. That is safe, because settling a
+   * job that was in fact cancelled doesn't overwrite its outcome.
    */
   #isHeld(held: HeldJob): boolean {
     try {

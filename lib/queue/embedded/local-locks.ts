@@ -19,8 +19,8 @@ export interface LocalLocksDeps {
 
 /**
  * Manages this process's locks in an embedded queue. A lock goes to the next waiter when it is released, or when the
- * operating system reports that its process is gone. It therefore needs no lease, and a blocked or suspended process
- * keeps its locks.
+ * operating system reports that the holder's process is gone. Locks therefore need no lease, and a blocked or suspended
+ * process keeps its locks.
  *
  * When a request is granted, the notice `lock <process> <id>` is sent to the other processes.
  */
@@ -59,17 +59,20 @@ export class LocalLocks {
       signal.removeEventListener('abort', recheck)
       this.#waitingRequests.delete(requester.id)
     }
-    // Not awaited, because it retries for as long as the queue is unwritable.
+    // Don't await the release, because it retries for as long as the queue is unwritable.
     void release()
     return undefined
   }
 
-  /** Handles a `lock <process> <id>` notice. */
+  /** Handles a `lock <process> <id>` notice, which means that a lock request was granted. */
   handleNotice(process: string, id: string): void {
     if (process === this.#deps.process) this.#waitingRequests.get(Number(id))?.()
   }
 
-  /** Makes all waiting requests recheck their locks. Called when notices may have been missed. */
+  /**
+   * Makes all waiting requests check whether they were granted their lock. Called when notifications may have been
+   * missed.
+   */
   recheck(): void {
     for (const recheck of this.#waitingRequests.values()) recheck()
   }
@@ -80,7 +83,10 @@ export class LocalLocks {
     for (const name of table.findOrphanedLocks()) addNotice(notices, table.grantNext(name, now))
   }
 
-  /** Hands off orphaned locks in a new transaction. A version without lock support may have removed their process. */
+  /**
+   * Hands off any locks whose holders are gone, in a new transaction. Such locks remain if a release without lock
+   * support cleaned up after the dead process.
+   */
   async checkOrphans(): Promise<void> {
     const { table, read, write } = this.#deps
     if (read(() => table.findOrphanedLocks()).length > 0)
@@ -88,8 +94,8 @@ export class LocalLocks {
   }
 
   /**
-   * Removes a lock request, retrying on failure. Resolves once it is removed or the queue is closed, which also removes
-   * it.
+   * Removes a lock request, retrying on failure. Resolves once the request is removed, or once the queue is closed,
+   * because closing removes all requests.
    */
   #release(name: string, requester: LockRequester, ticket: number): Promise<void> {
     const { table, clock, write, isClosed } = this.#deps

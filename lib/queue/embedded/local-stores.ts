@@ -16,9 +16,9 @@ export interface LocalStoresDeps {
 }
 
 /**
- * Gives this process access to the key-value stores, and removes expired items. It schedules a sweep for every expiring
- * item that it writes. It also looks up the earliest expiration time when it opens the queue and when another process
- * leaves, so that some process always removes each item.
+ * Gives this process access to the key-value stores, and removes expired items. A sweep is scheduled for every expiring
+ * item that this process writes. To cover items whose writer is gone, a sweep is also scheduled for the earliest
+ * expiration time when this process opens the queue and when another process leaves.
  */
 export class LocalStores implements Required<EngineStores> {
   readonly #deps: LocalStoresDeps
@@ -26,8 +26,8 @@ export class LocalStores implements Required<EngineStores> {
   #scheduledExpiry = Infinity
   #cancelTimer: (() => void) | undefined
   /**
-   * The number of expiring items written since the sweep last removed a page. The next page is that much larger, so
-   * that writers can't outrun the sweep.
+   * The number of items with a TTL that were written since the sweep last removed a page of expired items. The next
+   * page is that much larger, so that writers can't outrun the sweep.
    */
   #expiringWrites = 0
   #isSweeping = false

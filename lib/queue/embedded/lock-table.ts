@@ -1,8 +1,8 @@
 /**
  * Stores the embedded queue's locks in the same table as its jobs. Every method must run inside a transaction.
  *
- * A process keeps its locks for as long as it has a `life` entry in the job store. Releases without lock support also
- * remove that entry when a process dies, so they don't need to know about locks.
+ * A process keeps its locks for as long as it is registered in the job store (its `life` entry). Releases without lock
+ * support also remove that entry when a process dies, so they don't need to know about locks.
  */
 import { TelepathineError } from '../../common/errors.js'
 import { type Table, TypedTable } from './table.js'
@@ -28,7 +28,7 @@ export class LockTable {
    * {@link LockTable.grantNext}.
    */
   request(name: string, { process, id }: LockRequester): number {
-    // Throws if a later release holds the lock, because the entries may then have a different meaning.
+    // This call throws if a later release holds the lock, because that release may use the entries differently.
     this.#getHolder(name)
     const ticket = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], ticket)
@@ -51,7 +51,7 @@ export class LockTable {
     return this.grantNext(name, now)
   }
 
-  /** Grants a lock to the next live requester if it is free or its holder is gone. Returns the new holder. */
+  /** Grants a lock to the next live requester if the lock is free or its holder is gone. Returns the new holder. */
   grantNext(name: string, now: number): LockRequester | undefined {
     const holder = this.#getHolder(name)
     if (holder !== undefined) {

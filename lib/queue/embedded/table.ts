@@ -23,15 +23,15 @@ export interface Table {
 }
 
 /**
- * The row of an unfinished job. Rank 0 is the highest priority, and `../quarantine.ts` defines the ranks after the
- * lowest priority. `due` is when the job's latest delay ends, although releases up to 1.1.0 store it only for the first
- * delay.
+ * The row of an unfinished job. `rank` is its sort order: 0 is the highest priority, and quarantined jobs rank below
+ * the lowest priority (see `../quarantine.ts`). `due` is when the job's latest delay ends, although releases up to
+ * 1.1.0 store it only for the first delay.
  */
 export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
 type OutcomeRow = readonly [outcome: Uint8Array]
 /**
- * The row of a ready or delayed job. Releases up to 1.4.0 drop `losses` whenever they move a job, so that count is
- * never too high.
+ * The row of a ready or delayed job. `losses` is how often a worker was lost while running it. Releases up to 1.4.0
+ * drop `losses` whenever they move a job, so it can be too low but never too high.
  */
 export type WaitingRow = readonly [token: string, attempt: number, losses?: number]
 export type CountRow = [ready: number, later: number, held: number, dead: number]
@@ -53,7 +53,10 @@ interface Schema {
    * to 1.2.0 don't do.
    */
   life: [[process: string], true | 2]
-  /** A cancelled job whose handler may still be running, and the deduplicated job that is waiting for it. */
+  /**
+   * A cancelled job whose handler may still be running. The row names the process that runs it, and the next job with
+   * the same `dedupe` ID, which has to wait for it.
+   */
   lingers: [[token: string], readonly [process: string, successor: string]]
   /** The last sequence number. */
   seq: [[], number]
@@ -70,8 +73,8 @@ interface Schema {
   /** A batch of jobs that a process claimed together, as alternating tokens and attempt numbers. */
   held: [[process: string, batch: number], readonly (string | number)[]]
   /**
-   * The number of workers lost by a held job that is past its first attempt. An entry with batch 0 marks a process that
-   * writes these entries, which releases up to 1.4.0 don't.
+   * How often a worker was lost while running a held job. Stored only after the job's first attempt. A special entry
+   * with batch 0 shows that the process writes these entries, which releases up to 1.4.0 don't.
    */
   losses: [[process: string, batch: number, token: string], readonly [losses: number, isParked: boolean]]
 
@@ -103,9 +106,9 @@ interface Schema {
   // lock-table.ts
   /** A lock that is held. */
   lock: [[name: string], readonly [version: number, token: number, process: string, id: number]]
-  /** A request that is waiting for a lock. The request with the lowest `turn` is granted next. */
+  /** A request that is waiting for a lock. `turn` is its ticket number, and the lowest ticket is granted next. */
   turn: [[name: string, turn: number], readonly [process: string, id: number]]
-  /** The last `turn` number given to a lock request. */
+  /** The last ticket number given to a lock request. */
   turns: [[], number]
   /** The highest fencing token of any released lock. */
   token: [[], number]

@@ -12,13 +12,21 @@ export class ValueTable {
     this.#table = new TypedTable(table)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored the value */
+  /**
+   * Returns a value and its revision, or undefined if there is none.
+   *
+   * @throws TelepathineError `ERR_QUEUE` if a later release stored the value
+   */
   get(group: string, key: string): EngineValue | undefined {
     const row = this.#table.get(['value', encodeKeyPart(group), encodeKeyPart(key)])
     return row && parseValueRow(row)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored one of the values */
+  /**
+   * Returns all values in a group, by key.
+   *
+   * @throws TelepathineError `ERR_QUEUE` if a later release stored one of the values
+   */
   all(group: string): Map<string, EngineValue> {
     const entries = this.#table.all(['value', encodeKeyPart(group)])
     return new Map(entries.map(({ key: [, , key], value }) => [decodeKeyPart(key), parseValueRow(value)]))
@@ -59,9 +67,9 @@ function parseValueRow([rowVersion, revision, bytes]: Row<'value'>): EngineValue
 }
 
 /**
- * Encodes a user-supplied string for use in a table key. It can't be used directly, because LMDB splits a long string
- * at each NUL, and a range ends before U+10FFFF. The longest group and key take 1,025 of the 1,978 bytes allowed for a
- * table key.
+ * Encodes a user-supplied string for use in a table key. A raw string isn't safe, because LMDB splits a long string at
+ * each NUL, and range scans use U+10FFFF as their upper bound. The longest group and key take 1,025 of the 1,978 bytes
+ * allowed for a table key.
  */
 function encodeKeyPart(text: string): string {
   return Buffer.from(text).toString('base64url')

@@ -2,8 +2,9 @@
  * Tracks jobs that depend on other jobs, in the same table as the embedded queue's jobs. Every method that writes must
  * run inside a transaction.
  *
- * When a dependency gets its final outcome, its links are removed. A failure is recorded in the dependent job's `wait`
- * entry, so it outlasts the outcome itself. A dead letter keeps its links, because it can still be revived.
+ * A job is linked to each dependency by a `needs` and a `frees` entry, which are removed when the dependency gets its
+ * final outcome. A failure is recorded in the dependent job's `wait` entry, so it outlasts the outcome itself. A dead
+ * letter keeps its links, because it can still be retried.
  *
  * Earlier releases ignore these entries. A waiting job is therefore also stored as a delayed job, whose dependencies
  * are checked each time its delay ends.
@@ -20,7 +21,10 @@ export interface DependencyWait {
   readonly seq: number
   readonly expiresAt: number
   readonly since: number
-  /** The due time under which the job is stored as a delayed job while it waits for its dependencies. */
+  /**
+   * When the job's dependencies are checked next. While the job waits, it is stored as a delayed job with this due
+   * time.
+   */
   readonly due: number
   /** The token of the first dependency that failed permanently, or an empty string if none has. */
   readonly failed: string
@@ -41,7 +45,7 @@ export class WaitTable {
     this.#isUsed = undefined
   }
 
-  /** Whether any job has dependencies. If none does, the transaction saves a lookup for each job. */
+  /** Whether any job has dependencies. If none does, callers can skip a dependency lookup for each job. */
   get isUsed(): boolean {
     return (this.#isUsed ??= this.#table.all(['wait'], 1).length > 0)
   }
@@ -85,7 +89,10 @@ export class WaitTable {
     return failed === '' && this.#pendingDependencies(token, 1).length === 0
   }
 
-  /** Checks a job's dependencies, and records any outcomes that workers on earlier releases didn't propagate. */
+  /**
+   * Checks whether a job's dependencies have succeeded. It also records the outcomes of dependencies that finished on
+   * an earlier release, which doesn't update dependent jobs.
+   */
   check(token: string): Readiness {
     let readiness: Readiness = 'ready'
     for (const dependency of this.#pendingDependencies(token)) {

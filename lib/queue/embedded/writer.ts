@@ -6,9 +6,9 @@ import type { EmbeddedJobStore } from './job-store.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * An operation that runs inside a transaction. It adds any notices for other processes to `notices`, except for jobs
- * that it queues, which the writer announces itself. An operation may run again if its transaction fails, because a
- * failed transaction has no effect.
+ * An operation that runs inside a transaction. To notify other processes of a change, it adds a line to `notices`. That
+ * isn't needed for queued jobs, which the writer announces automatically. If the transaction fails, it has no effect
+ * and the operation may run again.
  */
 export type WriteOperation<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
 
@@ -22,8 +22,9 @@ export interface Transactions {
 }
 
 /**
- * MDB_NOTFOUND. Under heavy load, an LMDB commit occasionally fails because LMDB splits a record of its free-page list
- * while reading it. Nothing from that transaction reaches the disk, and the next one rereads the list.
+ * LMDB's MDB_NOTFOUND error code. Under heavy load, a commit occasionally fails with it, because LMDB splits a record
+ * of its free-page list while reading that list. A retry is safe: nothing from the failed transaction reaches the disk,
+ * and the next one rereads the list.
  */
 const freeListErrorCode = -30_798
 
@@ -48,7 +49,7 @@ export class Writer {
   #writes: PendingWrite[] = []
   #finalWrites: PendingWrite[] = []
   #writeLoop: Promise<void> | undefined
-  /** The error that rejects new operations. Set once the writer is closed. */
+  /** The error with which new operations are rejected. Set once the writer is closed. */
   #closedError: TelepathineError | undefined
 
   /** @param notify called with each transaction's notices, after its operations have resolved */

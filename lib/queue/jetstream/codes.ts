@@ -9,7 +9,7 @@ export const ServerCode = {
   notDeleted: 10_057,
   noStream: 10_059,
   wrongSequence: 10_071,
-  /** Nothing is subscribed to the subject of a request. */
+  /** No subscriber is listening on the NATS subject of a request. */
   noResponders: 503,
   /** Set by this client when a request times out. */
   timeout: 408,

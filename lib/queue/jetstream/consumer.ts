@@ -14,8 +14,11 @@ const log = createDebug('telepathine:queue')
 const retryDelayMs = 100
 
 /**
- * Whether a job may start. `free` means that it may, `paced` that it may and has a rate limit permit, and `back` that
- * it must be requeued.
+ * The result of checking a job against its pause state and rate limit:
+ *
+ * - `free`: the job may start, and no rate limit applies.
+ * - `paced`: the job may start, and has a rate limit permit.
+ * - `back`: the job must be requeued.
  */
 export type AdmissionResult = 'free' | 'paced' | 'back'
 
@@ -30,14 +33,17 @@ export interface StreamConsumerDeps {
 
 interface PermitWaiter {
   readonly queuedAt: number
-  /** Records that the job hasn't started. Set to undefined after it has been called. */
+  /**
+   * Records that the job hasn't started, so that it doesn't lose an attempt if this process dies. Set to undefined
+   * after it has been called.
+   */
   park: (() => void) | undefined
   readonly admit: (admission: AdmissionResult) => void
 }
 
 /**
- * Pulls the jobs with one job name, subject to its pause state and rate limit. When rate limited, it pulls only the
- * jobs that can start soon. These jobs queue for permits, which all processes take from one shared record.
+ * Pulls the jobs of one job name, subject to that name's pause state and rate limit. When rate limited, it pulls only
+ * the jobs that can start soon. These jobs queue for permits, which all processes take from one shared record.
  */
 export class StreamConsumer {
   readonly recheckThrottle = new RecheckThrottle()
@@ -51,14 +57,14 @@ export class StreamConsumer {
   /** The IDs of deliveries that have been passed to the dispatcher and are waiting for a slot. */
   readonly #parkedIds = new Set<number>()
   readonly #unwatch: () => void
-  /** Jobs per second, or 0 while paused. */
+  /** The current rate limit in jobs per second: 0 while paused, and Infinity if there is no limit. */
   #perSecond: number
   /**
-   * The number of consecutive jobs that needed no permit, such as delayed ones. That many extra jobs are pulled to get
-   * past them.
+   * How many extra jobs to pull under a rate limit. It counts the consecutive jobs that were requeued or dropped
+   * without needing a permit, such as delayed jobs, so that a long run of them is skipped quickly.
    */
   #extraPullCount = 0
-  /** Resolves once no pull request that was sent before the latest pause or lower rate limit is still in flight. */
+  /** Resolves once all pull requests that predate the latest pause or rate limit decrease have been cancelled. */
   #pullsCancelled: Promise<void> = Promise.resolve()
   #interruptSleep: (() => void) | undefined
   #isGrantingPermits = false
@@ -104,19 +110,19 @@ export class StreamConsumer {
   }
 
   /**
-   * Called when a job is parked. A rate-limited consumer then stops pulling, or its jobs would start in a burst when
-   * slots free up.
+   * Called when a delivered job has to wait for a slot. A rate-limited consumer then stops pulling, because its waiting
+   * jobs would otherwise start in a burst when slots free up.
    */
   onParked(id: number): void {
     this.#parkedIds.add(id)
   }
 
-  /** Called when a parked job starts. */
+  /** Called when a job that was waiting for a slot starts. */
   onStarted(id: number): void {
     if (this.#parkedIds.delete(id)) this.#puller.refill()
   }
 
-  /** Whether the current pause state and rate limit still allow a parked job to start. */
+  /** Whether the current pause state and rate limit still allow a job that was waiting for a slot to start. */
   async mayStartParked(isPaced: boolean): Promise<boolean> {
     const perSecond = this.#getJobsPerSecond(await this.#deps.rules.current())
     await this.#pullsCancelled
@@ -135,7 +141,7 @@ export class StreamConsumer {
     this.#puller.releaseSlot()
   }
 
-  /** See {@link EngineControl.refund}. */
+  /** Gives back an unused rate limit permit; see {@link EngineControl.refund}. */
   async refund(): Promise<void> {
     const { records, service } = this.#deps
     const rate = await records.get(rateRecordName(service))
@@ -174,8 +180,8 @@ export class StreamConsumer {
   }
 
   #pullLimit(): number {
-    // Don't pull until the pause state and limit are known, because a job that had to be requeued would be counted as
-    // running.
+    // Don't pull until the pause state and rate limit are known. A job that was pulled and then had to be requeued
+    // would show up as running in the job counts.
     if (this.#deps.rules.cached === undefined) return 0
     if (this.#perSecond === Infinity) return Infinity
     if (this.#perSecond === 0 || this.#parkedIds.size > 0) return 0
@@ -212,7 +218,7 @@ export class StreamConsumer {
     const dueAt = this.#rateLimiter.nextStartAt(lastStart, perSecond, now)
     const [first] = this.#permitQueue.values()
     if (first === undefined) return
-    // A job that has waited longer asks earlier, so that no process loses every race for a permit.
+    // The longer a job has waited, the earlier it reserves its permit, so that no process is starved of permits.
     const earlyMs = Math.min((performance.now() - first.queuedAt) / 10, maxReserveAheadMs / 2)
     if (dueAt - earlyMs > now) return this.#parkAndSleep(Math.min((dueAt - earlyMs - now) / 1.1 + 1, maxReserveAheadMs))
     const startAt = Math.max(now, dueAt)
@@ -237,7 +243,10 @@ export class StreamConsumer {
     }
   }
 
-  /** Parks the waiting jobs and sleeps. Wakes early if the pause state or rate limit changes, or the consumer stops. */
+  /**
+   * Records the jobs that are waiting for a permit as not started, and then sleeps. Wakes early if the pause state or
+   * rate limit changes, or the consumer stops.
+   */
   #parkAndSleep(ms: number): Promise<void> {
     this.#parkPermitWaiters()
     const { promise, resolve } = deferred()

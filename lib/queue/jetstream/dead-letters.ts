@@ -4,7 +4,11 @@ import { decodeDeadLetter } from '../dead-letter.js'
 import type { DeadLetter, PageOptions } from '../engine.js'
 import type { StreamClient } from './messages.js'
 
-/** @param subject a subject filter that matches the dead letters for the job name */
+/**
+ * Reads up to `limit` dead letters from the dead letter stream.
+ *
+ * @param subject a NATS subject filter that matches the dead letters for one job name
+ */
 export async function readDeadLetters(
   messages: StreamClient,
   subject: string,

@@ -37,7 +37,7 @@ const maxRememberedCancellations = 1_000
 const ackPayload = Buffer.from('+ACK')
 
 interface StreamDelivery extends Delivery {
-  /** The subject to which acknowledgments are sent. */
+  /** The NATS reply subject, to which the job's acknowledgment is sent. */
   readonly reply: string
   readonly sequence: number
   /** How many times the server has delivered the job. */
@@ -60,9 +60,15 @@ interface StreamDelivery extends Delivery {
   isCancelled: boolean
   /** The result of checking the job's dependencies before it was handed to the dispatcher. */
   readiness: Readiness | undefined
-  /** Whether the saved requeue count includes this delivery, so that it uses no attempt if this process dies. */
+  /**
+   * Whether the job's saved count of uncounted requeues already includes this delivery. If so, the job doesn't lose an
+   * attempt if this process dies before starting it.
+   */
   isParked: boolean
-  /** Resolves when the latest save of the job's requeue counts has completed. Undefined if none have been saved. */
+  /**
+   * Resolves when the latest write of `uncountedRequeues` and `lastFailedAttempt` to the server has completed.
+   * Undefined if they have never been saved for this job.
+   */
   countsSaved: Promise<unknown> | undefined
   /** How many times the job was requeued without using an attempt. */
   uncountedRequeues: number
@@ -113,7 +119,7 @@ export class StreamDeliveries {
     const name = await this.#deps.streams.consumer(service)
     const where = `${this.#streamClient.streamName('jobs')}.${name}`
     const rules = await this.#deps.rules.current()
-    // Jobs still held by a stopped consumer count against this one's concurrency.
+    // Jobs still held by a stopped consumer count toward the new consumer's concurrency limit.
     const running = [...this.#heldJobs.values()].filter(
       (held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped,
     )
@@ -177,8 +183,8 @@ export class StreamDeliveries {
     if (delivery.isCancelled) return this.#removeJob(delivery)
     delivery.isRequeuing = true
     if (counting === 'counted') delivery.lastFailedAttempt = delivery.attempt
-    // Save separate counts, because the server counts every delivery as an attempt, and may lose its count if it is
-    // killed.
+    // Track attempts in a separate stream, because the server's own count treats every delivery as an attempt, and may
+    // be lost if the server is killed.
     await this.#saveRequeueCounts(delivery, { isParked: counting === 'uncounted' })
     this.#sendAckOrNak(delivery, `-NAK {"delay":${msToNanos(delayMs)}}`)
     // If the NAK is lost, the server redelivers the job after `ackWaitMs`.
@@ -195,7 +201,7 @@ export class StreamDeliveries {
       const subject = ['dead', encodeName(delivery.service), delivery.token]
       const headers = { Job: String(delivery.sequence) }
       const sequence = await this.#streamClient.publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
-      // The job may have been cancelled in the meantime.
+      // If the job was cancelled in the meantime, remove the dead letter again.
       if (await isFinal()) await this.#streamClient.remove('dead', sequence)
     }
     this.#removeJob(delivery)
@@ -203,9 +209,11 @@ export class StreamDeliveries {
 
   /** Called when the connection is lost. The server may redeliver this process's jobs to other processes. */
   onDisconnect(): void {
-    // Jobs that arrive from now on must wait until it is known which jobs predate the server's last start.
+    // The server may be restarting, and would then forget who received its jobs. Jobs that arrive from now on must wait
+    // until it is known whether they predate a restart.
     this.possibleRedeliveries.onDisconnect()
-    // The dispatcher doesn't know about undelivered jobs, so it wouldn't report holding them.
+    // Treat jobs that haven't reached the dispatcher as possible redeliveries. Another peer may receive one too, and
+    // the dispatcher wouldn't tell that peer that it is held here.
     for (const delivery of this.#heldJobs.values()) delivery.isPossibleRedelivery ||= delivery.stage !== 'delivered'
   }
 
@@ -283,12 +291,13 @@ export class StreamDeliveries {
   ): Promise<void> {
     const { id, token, service, bytes, sequence, consumer } = delivery
     delivery.isPossibleRedelivery ||= sequence <= (await this.possibleRedeliveries.lastSequence)
-    // Don't reload the requeue counts on a retry, because by then they may include this delivery.
+    // Don't reload the requeue counts if this method is being retried, because by then they may include this delivery.
     if (delivery.isPossibleRedelivery && delivery.countsSaved === undefined) await this.#loadRequeueCounts(delivery)
     const dueAt = Number(headers.Due ?? 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
     if (headers.Revived !== undefined) await this.#completeRevival(token, Number(headers.Revived))
-    // Check for an outcome again, because `add` may have checked just before the first job with this key finished.
+    // Check for an outcome again, because an earlier job with the same idempotency key may have finished just after
+    // `add` checked.
     const mayBeDone = headers.Keyed === '1' || headers.Revived !== undefined
     if (mayBeDone && (await this.#deps.outcome(token)) !== undefined) {
       await this.#deps.waits.propagateFailure(delivery)
@@ -343,8 +352,8 @@ export class StreamDeliveries {
     delivery.stage = 'passing'
     const since = performance.now()
     const admission = await delivery.consumer.admit(delivery.id, park)
-    // After a long wait, the job may have been redelivered: its deadline extensions may not have reached the server,
-    // and no peer would report holding it.
+    // After a long wait, the server may have redelivered the job to another peer. The extensions of its acknowledgment
+    // deadline may have been lost, and this peer wouldn't have reported holding it.
     delivery.isPossibleRedelivery ||= performance.now() - since > ackWaitMs / 2
     delivery.hasPermit = admission === 'paced'
     if (admission === 'back') await this.requeue(delivery, 0, 'uncounted')
@@ -380,7 +389,8 @@ export class StreamDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return 'waits'
     const since = performance.now()
-    // The dependencies haven't been linked yet if the job was revived or was stored by an earlier release.
+    // The job's dependencies haven't been recorded yet if it is a retried dead letter or was stored by an earlier
+    // release.
     if (delivery.readiness === undefined) await this.#deps.waits.link(delivery, tokens)
     const readiness = delivery.readiness ?? (await this.#deps.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness
@@ -389,7 +399,11 @@ export class StreamDeliveries {
     return 'waits'
   }
 
-  /** @param notice the job's token and sequence number, separated by a space */
+  /**
+   * Handles a notification that a job was cancelled.
+   *
+   * @param notice the job's token and sequence number, separated by a space
+   */
   #onCancelled(notice: string): void {
     dropOldest(this.#recentCancellations.set(notice, true), maxRememberedCancellations)
     const [token, sequence] = notice.split(' ')
@@ -403,8 +417,8 @@ export class StreamDeliveries {
   }
 
   /**
-   * Removes the dead letter of a revived job in case `revive` was interrupted. Otherwise, it would be treated as the
-   * job's outcome.
+   * Removes the old dead letter of a retried job, in case `revive` was interrupted before doing so. Otherwise, the dead
+   * letter would be treated as the job's outcome.
    */
   async #completeRevival(token: string, letterSequence: number): Promise<void> {
     const letter = await this.#streamClient.last('dead', 'dead', '*', token)
@@ -418,16 +432,16 @@ export class StreamDeliveries {
   }
 
   /**
-   * Whether a job was cancelled, or is a possible redelivery that is stale or already has an outcome. A second outcome
-   * must not be stored: if stored alongside a dead letter, it would remain after the job is revived, and the job would
-   * be treated as done.
+   * Whether no outcome should be stored for a delivery. That is the case if the job was cancelled, or if it is a
+   * possible redelivery that has left the stream or already has an outcome. A second outcome stored alongside a dead
+   * letter would remain after the dead letter is retried, and the retried job would be treated as done.
    */
   async #isSettled(delivery: StreamDelivery): Promise<boolean> {
     if (delivery.isCancelled || !delivery.isPossibleRedelivery) return delivery.isCancelled
     return !(await this.#isInStream(delivery)) || (await this.#deps.outcome(delivery.token)) !== undefined
   }
 
-  /** Removes a job from the stream. */
+  /** Acknowledges a job, which removes it from the stream, and deletes its saved requeue counts. */
   #removeJob(delivery: StreamDelivery): void {
     this.#sendAckOrNak(delivery, ackPayload)
     void delivery.countsSaved?.then(() => this.purgeRequeueCounts(delivery.sequence))
@@ -441,8 +455,9 @@ export class StreamDeliveries {
   }
 
   /**
-   * Saves how many times the job was requeued without using an attempt, and its last failed attempt. Waits for the
-   * previous save, to keep them in order. With `isParked`, the count includes the current delivery.
+   * Saves how many times the job was requeued without using an attempt, and its last failed attempt. Each save waits
+   * for the previous one, to keep them in order. With `isParked`, the current delivery is also counted as not using an
+   * attempt.
    */
   async #saveRequeueCounts(delivery: StreamDelivery, { isParked }: { readonly isParked: boolean }): Promise<void> {
     const { sequence, uncountedRequeues, lastFailedAttempt, countsSaved } = delivery
@@ -450,7 +465,7 @@ export class StreamDeliveries {
     const store = (): Promise<number> => this.#streamClient.publish(['hops', String(sequence)], bytes)
     const stored = countsSaved === undefined ? store() : countsSaved.then(store)
     delivery.countsSaved = stored.catch(() => undefined)
-    // If the write fails, the stored state is unknown, so assume that the job is parked.
+    // Set the flag before the write completes, because a write that fails may still have been stored.
     delivery.isParked = true
     await stored
     delivery.isParked = isParked
@@ -482,7 +497,7 @@ function parseJobHeaders(headers: MsgHdrs | undefined): JobHeaders {
   return found
 }
 
-/** The delay before a waiting job is rechecked, after a check that started at `since`. */
+/** Returns the delay before a waiting job's dependencies are checked again, after a check that started at `since`. */
 function nextRecheckDelayMs({ consumer, storedAt }: StreamDelivery, since: number): number {
   return Math.max(recheckDelayMs(Date.now() - storedAt), consumer.recheckThrottle.reserve(since, performance.now()))
 }

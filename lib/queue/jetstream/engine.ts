@@ -101,7 +101,10 @@ const reconnectOptions = {
   timeout: retryTimeoutMs,
   pingInterval: 5_000,
 }
-/** Maximum attempts to publish a job with a key while the job stored under that key keeps changing. */
+/**
+ * Maximum attempts to publish a job with an idempotency key, if each one conflicts with another job for that key that
+ * turns out to be finished.
+ */
 const maxPublishAttempts = 100
 const chunkBytes = 256 << 10
 /** The headers on the outcome of a job that was cancelled or discarded. */
@@ -213,7 +216,7 @@ export class JetStreamEngine implements Engine {
     await this.#onConnect()
   }
 
-  /** Calls `lost` if the client permanently gives up on the connection, unless the engine has been closed. */
+  /** Calls `lost` if the NATS client permanently gives up on the connection, unless the engine has been closed. */
   onLost(lost: (why: Error) => void): void {
     void this.#nc.closed().then((cause) => {
       if (!this.#isClosed) lost(new Error('gave up on the connection to JetStream', { cause }))
@@ -245,7 +248,8 @@ export class JetStreamEngine implements Engine {
       return 'stored'
     }
     let staleJob: StoredMessage | undefined
-    // The stream rejects a second job with the same key only until the first one finishes, so check for an outcome too.
+    // The stream rejects a second job with the same idempotency key only until the first one finishes, so check for an
+    // outcome too.
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === maxPublishAttempts)
         throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
@@ -290,16 +294,18 @@ export class JetStreamEngine implements Engine {
   }
 
   async #hasJobOrOutcome(token: string): Promise<boolean> {
-    // The job is read first. Its outcome is stored before the job is removed, so this order cannot miss both.
+    // Look for the job before its outcome. The outcome is stored before the job is removed, so this order can't miss
+    // both.
     return (await this.#findUnfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
   }
 
   watch(token: string, listener: OutcomeListener): Promise<() => void> {
-    // The server may deliver a message to subscribers before storing it. Streams republish outcomes only after storing
-    // them, so any outcome that the lookup below misses arrives on this subscription later.
+    // Subscribe to the republished outcomes rather than the originals, which subscribers may receive before they are
+    // stored. A stream republishes only after storing, so any outcome that the lookup below misses arrives here later.
     const subscription = this.#nc.subscribe(this.#streamClient.subject('told', token, '*'), {
       callback: (_, { data, subject }) => {
-        // A dead letter's subject ends with its encoded job name, which is never `done`.
+        // A subject that ends with `done` carries a final outcome. A dead letter's subject ends with its encoded job
+        // name, which is never `done`.
         if (subject.endsWith('.done')) return listener(data)
         // A final outcome takes precedence over the dead letter, because a cancellation may have come first.
         this.#getFinalOutcome(token).then(
@@ -352,10 +358,11 @@ export class JetStreamEngine implements Engine {
     // If its acknowledgment was lost, the failed job is still in the stream. It has no attempts left, so remove it.
     const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
     if (isBuried) await this.#streamClient.remove('jobs', copy.seq)
-    // Remove the old outcome, or a possible redelivery of the revived job would be treated as finished.
+    // Remove the old outcome. Otherwise, the retried job could be mistaken for a duplicate of a finished job.
     if (known !== undefined) await this.#streamClient.remove('outcomes', known.seq)
     await this.#streamClient.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
-    // This removes nothing if the job has failed again in the meantime, because that replaced the dead letter.
+    // Remove the old dead letter. If the job has already failed again, its new dead letter has replaced the old one,
+    // and isn't affected.
     await this.#streamClient.remove('dead', message.seq)
     return true
   }
@@ -373,7 +380,8 @@ export class JetStreamEngine implements Engine {
     if (job === undefined) return undefined
     const isUnfinished = (await this.outcome(token)) === undefined
     if (isUnfinished) await this.#streamClient.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
-    // The first outcome wins. It may come from an earlier attempt of this call that failed before the steps below.
+    // Read the outcome back, because only the first one is stored. It may come from an earlier attempt of this call
+    // that failed before the steps below.
     const known = await this.#getFinalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
     this.#streamClient.send(this.#streamClient.subject('cancelled'), `${token} ${job.seq}`)
@@ -462,7 +470,10 @@ export class JetStreamEngine implements Engine {
     return job === undefined || (await this.#staleJobs.isAcknowledged(job)) ? undefined : job
   }
 
-  /** Determines which jobs predate the server's last start. Resolves once the stream for leases exists again. */
+  /**
+   * Finds out which jobs were stored before the server last started, because the server may have forgotten delivering
+   * them. Resolves once the in-memory stream for leases exists again.
+   */
   async #onConnect(): Promise<void> {
     const lastBeforeStart = this.#streams.lastBeforeStart()
     this.#deliveries.possibleRedeliveries.onConnect(lastBeforeStart)

@@ -17,9 +17,9 @@ const log = createDebug('telepathine:queue')
 /**
  * Caches the pause states and rate limits for this process's consumers.
  *
- * The server can't enforce them when it delivers a job. Instead, a process that changes one publishes a notice, which
- * the server forwards ahead of any job that it delivers later. After a notice or a lost connection, no job starts until
- * they have been read again.
+ * The server can't enforce these settings when it delivers a job. Instead, a process that changes a setting publishes a
+ * notification, which the server forwards ahead of any job that it delivers later. After a notification or a lost
+ * connection, no job starts until the settings have been read again.
  */
 export class StreamJobControls {
   /** The cached pause states and rate limits, or undefined while they may be outdated. */
@@ -51,7 +51,7 @@ export class StreamJobControls {
     return this.#reader.read(pauses, limits)
   }
 
-  /** Resolves to pause states and rate limits that were read after the last invalidation. */
+  /** Resolves to the cached pause states and rate limits, rereading them first if the cache has been invalidated. */
   async current(): Promise<JobControls> {
     return this.cached ?? this.#refreshCache()
   }

@@ -9,19 +9,20 @@ import { encodeName } from './streams.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * Maximum delay before a lease change is published. If a process is killed before then, its newest jobs are redelivered
- * only after `ackWaitMs`.
+ * Maximum delay before a change to this process's lease (the list of jobs that it holds) is published. If the process
+ * is killed before then, its newest jobs are redelivered only after `ackWaitMs`.
  */
 const maxPublishDelayMs = 50
 /**
- * The publish delay grows by 1 ms for every this many held deliveries, because larger leases take longer to publish.
+ * The delay before publishing a lease grows by 1 ms per this many held jobs, because larger leases take longer to
+ * publish.
  */
 const deliveriesPerDelayMs = 8
-/** How often to check whether the engine thread of a suspect process still responds. */
+/** How often to ping the engine thread of a process that is suspected of being dead. */
 const recheckIntervalMs = 3_000
 /**
- * Maximum deliveries in one chunk of a lease. Each takes a few hundred bytes, and the server's default message limit is
- * 1 MB.
+ * Maximum number of held jobs listed in one lease message. Each takes a few hundred bytes, and the server's default
+ * message limit is 1 MB.
  */
 const deliveriesPerChunk = 1_000
 
@@ -39,7 +40,7 @@ export class Leases {
   /** The ID of this process. */
   readonly #incarnation = randomBytes(9).toString('base64url')
   readonly #lease = new ChunkedLease()
-  /** The subjects of leases whose processes may be gone, each with the timer for its next check. */
+  /** The NATS subjects of leases whose processes may be gone, each with the timer for its next check. */
   readonly #suspectLeases = new Map<string, NodeJS.Timeout | undefined>()
   #peerName = ''
   #publishTimer: NodeJS.Timeout | undefined
@@ -122,7 +123,10 @@ export class Leases {
     }
   }
 
-  /** Polls a process until it is gone, in which case its jobs are requeued, or until it holds no jobs. */
+  /**
+   * Pings the owner of a lease periodically. It stops when the lease is empty, or when the owner is gone, in which case
+   * the owner's jobs are requeued.
+   */
   async #checkLease(subject: string, incarnation: string): Promise<void> {
     try {
       const lease = await this.#streamClient.lastOnSubject('leases', subject)
@@ -153,7 +157,7 @@ export class Leases {
   /** Requeues the jobs of a dead process, unless another process does so first. */
   async #requeueLeasedJobs(subject: string, { seq, data }: StoredMessage): Promise<void> {
     try {
-      // Only one process can replace the message with this sequence number.
+      // Clear the lease with a compare-and-set on its sequence number, so that only one process requeues the jobs.
       await this.#streamClient.store(subject, emptyBytes, {}, seq)
     } catch (error) {
       if (errorCodeOf(error) === ServerCode.wrongSequence) return

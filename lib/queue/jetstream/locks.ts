@@ -14,8 +14,8 @@ const version = 1
 /** Another process can acquire a lock if its holder hasn't renewed it for this long. */
 const leaseMs = 10_000
 /**
- * A holder that can't renew gives up its lock after this long. It is shorter than the lease, so that its function has
- * time to finish.
+ * A holder that can't renew its lock gives it up after this long. This is shorter than `leaseMs`, so that the function
+ * running under the lock has time to finish before another process acquires it.
  */
 const holderTimeoutMs = 8_000
 const renewIntervalMs = 2_500
@@ -25,7 +25,7 @@ const retryDelayMs = 250
 const pollIntervalMs = 5_000
 /** How long to cache a reading of the server's clock. */
 const serverTimeCacheMs = 1_000
-/** How long a holder has to respond when its lease has expired according to the server's clock. */
+/** How long a lock holder has to respond to a ping, once its lease has expired according to the server's clock. */
 const holderPingTimeoutMs = 1_000
 
 /** The state of a lock, as stored in the last message on its subject. */
@@ -40,7 +40,7 @@ interface LockRecord {
 interface LockSnapshot {
   /** Sequence number of the message that contains the record, or 0 if there is none. */
   readonly seq: number
-  /** Sequence number of the lock's last message, even if that message isn't valid. */
+  /** Sequence number of the lock's last message, even if that message lost a compare-and-set race and is ignored. */
   readonly last: number
   readonly record: LockRecord | undefined
   /** When this process first saw the record, on its monotonic clock. */
@@ -53,21 +53,21 @@ interface LockSnapshot {
 }
 
 /**
- * Stores each lock as the last message on a subject. A message is valid only if it directly follows the last one its
- * process saw, so when several processes compete for a lock, one wins.
+ * Stores each lock as the last message on a NATS subject. Writes use compare-and-set (see `StreamClient.storeAfter`),
+ * so when several processes compete for a lock, only one wins.
  *
- * The holder replaces its message every `renewIntervalMs`. Others can take over when that message is `leaseMs` old,
- * measured by the server's clock or from when they first saw it. The holder measures from when it sent the message,
- * which was earlier, so it gives up first. No clock is compared with another. Because the server's clock may have
- * jumped, that clock alone can't expire the lock of a holder that still responds.
+ * The holder replaces its message every `renewIntervalMs`. Another process can take over when that message is `leaseMs`
+ * old, measured by the server's clock or from when that process first saw it. The holder measures from when it sent the
+ * message, which was earlier, so it gives up first. No clock is compared with another. Because the server's clock may
+ * have jumped, that clock alone can't expire the lock of a holder that still responds to pings.
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
   readonly #streamClient: StreamClient
   readonly #streams: Streams
   /**
-   * For each lock, a promise that resolves when all earlier local requests have finished, so that only one at a time
-   * contacts the server.
+   * For each lock name, a promise that resolves when all of this process's earlier requests for it have finished. This
+   * ensures that only one request at a time contacts the server.
    */
   readonly #localQueues = new Map<string, Promise<unknown>>()
   /** The offset of the server's clock from this process's monotonic clock, and when it was measured. */
@@ -102,7 +102,7 @@ export class StreamLocks {
     await this.#streams.ensureOptional('locks')
     const subject = this.#streamClient.subject('lock', encodeName(name))
     const holder = randomBytes(12).toString('base64url')
-    // Tracks changes that happen while the lock is being read.
+    // Set if the lock changes while it is being read, so that it is read again without waiting.
     let hasChanged = false
     let wake = (): void => undefined
     const callback = (): void => {
@@ -170,7 +170,10 @@ export class StreamLocks {
     }
   }
 
-  /** Whether the holder still believes it has the lock. A timeout proves nothing, and 1.1.0 holders never respond. */
+  /**
+   * Pings a lock's holder, and resolves to true if it responds, which means that it still believes it has the lock.
+   * False doesn't prove that it is gone: the ping may have timed out, and holders on release 1.1.0 never respond.
+   */
   #isHolderAlive({ record }: LockSnapshot): Promise<boolean> {
     const subject = this.#streamClient.subject('holder', record?.holder ?? '')
     return this.#nc.request(subject, '', { timeout: holderPingTimeoutMs }).then(
@@ -181,7 +184,7 @@ export class StreamLocks {
 }
 
 /**
- * Returns the time until another request's lease expires, unless it is renewed.
+ * Returns the time in ms until a lock's current lease expires, unless it is renewed. Returns 0 if the lock is free.
  *
  * @param since when the lease started
  */
@@ -272,7 +275,11 @@ class HeldLock implements EngineLock {
     return performance.now() >= sentAt + holderTimeoutMs
   }
 
-  /** @param sentAt the send time of the last message that the server stored */
+  /**
+   * Starts the timer that reports the lock as lost unless it is renewed in time.
+   *
+   * @param sentAt when the last successful acquisition or renewal was sent
+   */
   #scheduleExpiry(sentAt: number): NodeJS.Timeout {
     return setTimeout(
       () => this.#reportLost('JetStream did not respond in time'),
@@ -311,7 +318,10 @@ class HeldLock implements EngineLock {
     if (!this.#isEnded) this.#renewalTimer = this.#scheduleRenewal(nextMs)
   }
 
-  /** Whether this request still holds the lock, even though its last message was invalid or the response was lost. */
+  /**
+   * Rereads the lock, and resolves to whether this request still holds it. That is possible after a failed write, if
+   * the write lost a race without changing the holder or if only its response was lost.
+   */
   async #isStillHeld(): Promise<boolean> {
     const { data, last } = await this.#streamClient.current('locks', this.#deps.subject)
     if (data === undefined || decodeRecord(data).holder !== this.#deps.holder) return false
@@ -338,14 +348,18 @@ function encodeRecord(token: number, holder: string): Uint8Array {
   return Buffer.from(JSON.stringify(record))
 }
 
-/** @throws TelepathineError `ERR_QUEUE` if a later release wrote the record */
+/**
+ * Parses the stored state of a lock.
+ *
+ * @throws TelepathineError `ERR_QUEUE` if a later release wrote the record
+ */
 function decodeRecord(bytes: Uint8Array): LockRecord {
   const record = JSON.parse(new TextDecoder().decode(bytes)) as LockRecord
   if (record.version === version) return record
   throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine holds the lock')
 }
 
-/** Resolves to false if the signal aborts first. */
+/** Resolves to true when the promise resolves, or to false if the signal aborts first. */
 async function resolvesBeforeAbort(promise: Promise<unknown>, signal: AbortSignal): Promise<boolean> {
   const ended = promise.then(() => true)
   return (await raceTimeout(refSystemTimers, Infinity, ended, signal)) ?? false

@@ -17,8 +17,8 @@ export const requestTimeoutMs = 3_000
 /** How long to keep retrying a request. */
 export const retryTimeoutMs = 10_000
 /**
- * How long to keep retrying a request if the streams have replicas. A leader election takes up to 9 s, plus as much
- * again for each split vote.
+ * How long to keep retrying a request if the streams have replicas. A leader election takes up to 9 s, and each split
+ * vote adds up to another 9 s.
  */
 const replicatedRetryTimeoutMs = 30_000
 const retryDelayMs = 100
@@ -29,7 +29,10 @@ const notFoundCodes: ReadonlySet<unknown> = new Set([
   ServerCode.notDeleted,
 ])
 export const emptyBytes = new Uint8Array(0)
-/** The header that contains the sequence number of the message that a message is meant to follow. */
+/**
+ * The header in which a compare-and-set write records the sequence number that it expected to follow; see
+ * {@link StreamClient.storeAfter}.
+ */
 const afterHeader = 'After'
 const expectedSequenceHeader = 'Nats-Expected-Last-Subject-Sequence'
 
@@ -60,7 +63,7 @@ export interface StoredMessage {
   readonly timestamp: string
 }
 
-/** The last valid message on a subject; see {@link StreamClient.storeAfter}. */
+/** The latest successful compare-and-set write on a NATS subject; see {@link StreamClient.storeAfter}. */
 export interface CurrentMessage {
   /** The message's sequence number, or 0 if there is no message. */
   readonly seq: number
@@ -68,8 +71,8 @@ export interface CurrentMessage {
   /** See {@link StoredMessage.timestamp}. */
   readonly timestamp?: string
   /**
-   * Sequence number of the last message on the subject, whether or not it is valid. The next write must follow this
-   * message.
+   * Sequence number of the last message on the subject, even if that message lost a compare-and-set race. The next
+   * write must expect this number.
    */
   readonly last: number
 }
@@ -104,7 +107,8 @@ export class StreamClient {
   readonly #queueName: string
   readonly #reconnectFailure: () => string | undefined
   /**
-   * The headers shared by all outcomes. They are cached because the client validates every character of new headers.
+   * The cached headers for {@link onlyIfFirst} writes, which every outcome uses. Creating them each time would be slow,
+   * because the NATS client validates every character.
    */
   #onlyIfFirstHeaders: MsgHdrs | undefined
 
@@ -144,8 +148,8 @@ export class StreamClient {
   }
 
   /**
-   * Stores a message, with retries. Resolves to its sequence number, or to 0 if the last message on its subject isn't
-   * the expected one.
+   * Stores a message, with retries. Resolves to its sequence number, or to 0 if the `lastSubjectSequence` condition
+   * fails.
    */
   publish(
     parts: readonly string[],
@@ -238,11 +242,11 @@ export class StreamClient {
   }
 
   /**
-   * Stores a message directly after another one on its subject, as a compare-and-set. Resolves to its sequence number,
-   * or to undefined if a third message came in between.
+   * Performs a compare-and-set: stores a message only if the last message on its subject has the sequence number
+   * `after`. Resolves to the new sequence number, or to undefined on a conflict.
    *
-   * A server without replicas enforces this itself. A cluster's leader checks the condition before it replicates the
-   * message, so it may accept several messages after the same one (nats-server#4320, #8469). The stream's order then
+   * A server without replicas enforces the condition itself. A cluster's leader checks it before replicating the
+   * message, so it may accept several messages with the same `after` (nats-server#4320, #8469). The stream's order then
    * decides: only the first of them is *valid*, and readers ignore the others.
    *
    * @param after the sequence number of the message to follow, or 0 if this must be the first message
@@ -263,14 +267,18 @@ export class StreamClient {
   }
 
   /**
-   * Sends the same request as {@link StreamClient.storeAfter}, but doesn't check whether the stored message is valid.
+   * Sends the same request as {@link StreamClient.storeAfter}, but doesn't check whether a concurrent write to a
+   * replicated stream came first.
    */
   storeAfterUnverified(subject: string, bytes: Uint8Array, after: number): Promise<number> {
     const isChecked = after > 0 || !this.isReplicated
     return this.store(subject, bytes, { [afterHeader]: String(after) }, isChecked ? after : undefined)
   }
 
-  /** Resolves to the last valid message on a subject; see {@link StreamClient.storeAfter}. */
+  /**
+   * Resolves to the latest successful compare-and-set write on a subject, skipping messages that lost a race; see
+   * {@link StreamClient.storeAfter}.
+   */
   async current(kind: StreamKind, subject: string): Promise<CurrentMessage> {
     const last = await this.lastOnSubject(kind, subject)
     if (last === undefined) return { seq: 0, data: undefined, last: 0 }
@@ -303,8 +311,8 @@ export class StreamClient {
    * Removes a message. Resolves to false if it doesn't exist.
    *
    * NATS 2.9 loses its most recent removals when it is killed, so a tombstone is stored first; see
-   * {@link StreamClient.replayRemovals}. Securely erasing the message would be durable, but that version then miscounts
-   * the stream and drops other messages.
+   * {@link StreamClient.replayRemovals}. The server's secure erase option would survive a kill, but it makes NATS 2.9
+   * miscount the stream and drop other messages.
    */
   async remove(kind: RemovalKind, seq: number): Promise<boolean> {
     await this.publish(tombstoneSubjectParts(kind, String(seq)), emptyBytes)
@@ -398,9 +406,7 @@ function tombstoneSubjectParts(kind: RemovalKind, seq: string): string[] {
   return ['fading', `=${kind}`, seq]
 }
 
-/**
- * Returns the sequence number of the message that this one was meant to follow; see {@link StreamClient.storeAfter}.
- */
+/** Returns the sequence number that a compare-and-set write expected to follow; see {@link StreamClient.storeAfter}. */
 export function getAfterSequence(headers: MsgHdrs | undefined): number {
   return Number(headers?.get(afterHeader) || 0)
 }

@@ -16,8 +16,8 @@ export class PossibleRedeliveries {
   }
 
   /**
-   * The client may report several disconnects before it reconnects, so this keeps the same promise for all waiting
-   * jobs.
+   * Makes `lastSequence` pending until the next connection. The NATS client may report several disconnects before it
+   * reconnects, so an already pending promise is kept.
    */
   onDisconnect(): void {
     if (this.#resolveLastSequence !== undefined) return

@@ -7,9 +7,9 @@ import { createDebug } from '../../common/debug.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How late the server may report that a request has expired, as a fraction of the request's duration. */
+/** How late the server may report that a pull request has expired, as a fraction of the request's duration. */
 const expiryMargin = 0.15
-/** How long to wait for the server to confirm that an inbox is closed. Messages that arrive later are lost. */
+/** How long to wait for an inbox subscription to drain. Messages that arrive later are lost. */
 const drainTimeoutMs = 1_000
 /**
  * The server sends `heartbeatsPerRequest` heartbeats during a pull request. The request is resent after
@@ -19,7 +19,7 @@ const heartbeatsPerRequest = 8
 const maxMissedHeartbeats = 2.5
 /** Delay before retrying a rejected request. */
 const retryDelayMs = 100
-/** The header with which the server reports how many messages an expired request didn't receive. */
+/** The header in which the server reports how many of an expired pull request's messages it didn't send. */
 const pendingMessagesHeader = 'Nats-Pending-Messages'
 
 /** A subscription that receives the messages for one or more pull requests. */
@@ -29,7 +29,7 @@ interface PullInbox {
   readonly createdAt: number
   /** How many requested messages may still arrive. */
   outstanding: number
-  /** The timer that closes the inbox once its last request must have expired. */
+  /** The timer that closes the inbox once enough time has passed for its last pull request to expire. */
   readonly expiryTimer: NodeJS.Timeout
 }
 
@@ -85,7 +85,6 @@ export class Puller {
     this.#sendPullRequest()
   }
 
-  /** Frees a slot. */
   releaseSlot(): void {
     this.#freeSlots++
     this.#schedulePullRequest()
@@ -97,8 +96,8 @@ export class Puller {
   }
 
   /**
-   * Cancels the open requests, awaits `between`, and then sends new ones. Call it when the result of `getLimit` has
-   * decreased.
+   * Cancels the open pull requests, awaits `between`, and then sends new ones. Call it when the result of `getLimit`
+   * has decreased.
    */
   async cancelRequests(between: () => Promise<void>): Promise<void> {
     this.#pendingCancellations++
@@ -108,12 +107,15 @@ export class Puller {
     this.#schedulePullRequest()
   }
 
-  /** Replaces all open requests, because the server may have lost them or the consumer. */
+  /**
+   * Replaces all open pull requests and recreates the JetStream consumer if needed, because the server may have lost
+   * either.
+   */
   async renew(): Promise<void> {
     if (this.#isRenewing || this.#isStopped) return
     this.#isRenewing = true
     await this.#restoreConsumer()
-    // Messages that arrive while the inboxes are closing still use slots.
+    // Request again only after the old inboxes have drained, because messages that arrive until then still use slots.
     await this.#closeInboxes(this.#inboxes)
     this.#isRenewing = false
     this.#schedulePullRequest()
@@ -190,8 +192,8 @@ export class Puller {
   }
 
   /**
-   * Called once all of an inbox's requests must have expired. If the server didn't report that, it may have lost the
-   * consumer.
+   * Called once enough time has passed for all of an inbox's pull requests to expire. If the server hasn't reported
+   * their expiry, it may have lost the consumer.
    */
   async #onInboxExpired(inbox: PullInbox): Promise<void> {
     if (inbox.outstanding > 0) await this.renew()

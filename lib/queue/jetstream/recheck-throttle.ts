@@ -1,8 +1,11 @@
-/** Dependency checks are spaced this many times their duration apart, which limits their share of a consumer's time. */
+/**
+ * The interval between dependency checks, as a multiple of a check's duration. This limits the checks to a quarter of a
+ * consumer's time.
+ */
 const spacingFactor = 4
 /**
- * The cap on the measured duration of one check. A longer check was waiting for an unavailable server or a blocked
- * event loop.
+ * The cap on the measured duration of one dependency check. A check only takes longer if the server was unavailable or
+ * the event loop was blocked, which shouldn't slow down later checks.
  */
 const maxCheckDurationMs = 250
 

@@ -11,14 +11,15 @@ interface Dialer {
 }
 
 /**
- * Returns a function that tells why the client can't reconnect, or undefined while no attempt has failed.
+ * Returns a function that explains why the NATS client can't reconnect. That function returns undefined while no
+ * attempt has failed.
  *
- * The client's status events omit DNS, TCP and TLS errors, so this observes its internal method. A test connection of
- * our own would leak, because the client doesn't close a socket whose server never greets it. If a later client lacks
- * the method, only the explanation is lost.
+ * The client's status events omit DNS, TCP and TLS errors, so this wraps the client's internal `_doDial` method. A
+ * separate test connection would leak, because the client doesn't close a socket whose server never sends a greeting.
+ * If a later client version lacks the method, only the explanation is lost.
  */
 export function watchReconnects(nc: NatsConnection): () => string | undefined {
-  // Kept per server, so that one that is down doesn't hide that the others reject the login.
+  // Track failures per server, so that a server that is down doesn't hide authentication errors from the others.
   const failures = new Map<string, string>()
   const { protocol } = nc as { protocol?: Dialer }
   const dial = protocol?._doDial?.bind(protocol)

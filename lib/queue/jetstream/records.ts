@@ -9,8 +9,8 @@ const log = createDebug('telepathine:queue')
 
 const version = 1
 /**
- * A process that changes a record adds the record's jobs immediately. If they are still pending after this time, other
- * processes add them.
+ * A record can carry jobs that its writer adds to the queue right after storing it. If they are still pending after
+ * this time, the writer is assumed to be gone and other processes add them.
  */
 const abandonedAfterMs = 2_000
 /** Maximum number of records to request concurrently. */
@@ -23,7 +23,7 @@ interface RecordMessage {
   readonly id: string
   /** The record's content in base64, or null if the record was removed. */
   readonly bytes: string | null
-  /** Jobs that may not have been added yet. */
+  /** The jobs that belong to this change of the record, and that may not have been added to the queue yet. */
   readonly jobs: readonly StoredJob[]
 }
 
@@ -31,28 +31,28 @@ type StoredJob = Omit<NewJob, 'bytes'> & { readonly bytes: string }
 
 interface CachedRecord {
   readonly name: string
-  /** Sequence number of the record's last message, even if that message isn't valid. */
+  /** Sequence number of the last message on the record's subject, even if that message lost a compare-and-set race. */
   readonly seq: number
   readonly message: RecordMessage
   readonly seenAt: number
 }
 
 /**
- * Stores each record as the last message on a subject. A message is valid only if it directly follows the last one that
- * its writer saw; see `storeAfter` in `messages.ts`.
+ * Stores each record as the last message on a NATS subject. Writes use compare-and-set; see `storeAfter` in
+ * `messages.ts`.
  *
  * The server can't change a record and add jobs atomically. The record is therefore first stored with the jobs embedded
- * in it, then the jobs are added, and then it is stored without them. If a process dies in between, another one adds
- * them. All of these jobs have keys, so the queue drops duplicates for as long as it remembers the key. A process
- * checks that the record still contains the jobs just before adding them, so it can add an old job again only if it
- * stalls at that moment for longer than outcomes are retained.
+ * in it, then the jobs are added, and then the record is stored without them. If a process dies in between, another one
+ * adds the jobs. All of these jobs have idempotency keys, so the queue drops duplicates for as long as it remembers the
+ * key. Just before adding the jobs, a process checks that the record still contains them. It can therefore add an old
+ * job again only if it stalls at that moment for longer than outcomes are retained.
  */
 export class StreamRecords {
   readonly #streamClient: StreamClient
   readonly #streams: Streams
   readonly #addJob: (job: NewJob) => Promise<unknown>
   readonly #cache = new Map<string, CachedRecord>()
-  /** Names of the records that contain jobs. */
+  /** The names of the records with embedded jobs that may not have been added to the queue yet. */
   readonly #recordsWithPendingJobs = new Set<string>()
   /** The sequence number up to which the stream has been read. */
   #lastReadSeq = 0
@@ -60,7 +60,7 @@ export class StreamRecords {
   #streamCreatedAt: string | undefined
   /** Incremented whenever the cache is rebuilt from scratch. */
   #cacheGeneration = 0
-  /** `#reading` is the in-flight or latest read, and `#nextReading` is the read queued behind it. */
+  /** `#currentRead` is the in-flight or latest read of the stream, and `#queuedRead` is the read queued behind it. */
   #currentRead: Promise<unknown> = Promise.resolve()
   #queuedRead: Promise<void> | undefined
 
@@ -99,13 +99,16 @@ export class StreamRecords {
       return this.#storeRecordAndJobs(name, text, jobs.map(encodeJob), revision)
     }
     if (jobs.length === 0) return this.#storeRecordAndJobs(name, text, known.message.jobs, revision)
-    // The caller chose its jobs before the record's pending jobs were in the queue, so add those and report a conflict
-    // to make it decide again.
+    // The record still has jobs that weren't in the queue when the caller decided on its new jobs. Add those pending
+    // jobs first, and report a conflict so that the caller decides again.
     await this.#storeRecordAndJobs(name, known.message.bytes, known.message.jobs, revision)
     return undefined
   }
 
-  /** Reads all changes that were stored before the call. One read runs at a time; waiting callers share the next. */
+  /**
+   * Updates the cache with all changes stored before the call. Only one read runs at a time, and calls made during a
+   * read share the next one.
+   */
   #refreshCache(): Promise<void> {
     if (this.#queuedRead === undefined) {
       this.#queuedRead = this.#currentRead.then(() => {
@@ -144,7 +147,10 @@ export class StreamRecords {
     for (const record of records) this.#addToCache(record)
   }
 
-  /** Reads only the current message of each record, because their histories contain many times as many messages. */
+  /**
+   * Reads only the current version of each record. Replaying the stream would also read old versions, which are many
+   * times as numerous.
+   */
   async #readLatestRecords(): Promise<CachedRecord[]> {
     const subjects = await this.#streamClient.subjects('schedules', this.#streamClient.subject('schedule', '*'))
     const records: CachedRecord[] = []
@@ -211,8 +217,8 @@ export class StreamRecords {
   }
 
   /**
-   * Stores a record's message. Resolves to its sequence number, or to undefined if the previous message isn't the
-   * expected one.
+   * Writes a record if it still has the expected revision. Resolves to the new revision, or to undefined on a revision
+   * conflict.
    */
   async #compareAndSet(name: string, message: RecordMessage, revision: number): Promise<number | undefined> {
     const subject = this.#streamClient.subject('schedule', encodeName(name))
@@ -241,8 +247,8 @@ export class StreamRecords {
   }
 
   /**
-   * Called after a rejected write. Invalidates the cache if no unread message can explain the rejection, because the
-   * server must then have lost messages, and the write would be rejected forever.
+   * Called after a revision conflict. Invalidates the cache if no unread message can explain the conflict. In that
+   * case, the server has lost messages, and writes based on the cached revision would fail forever.
    */
   #invalidateIfInconsistent(name: string, revision: number, last: number): void {
     const known = this.#cache.get(name)
@@ -251,10 +257,11 @@ export class StreamRecords {
   }
 }
 
-/** Returns undefined if the record was removed or was stored by a later release. */
+/** Converts a cache entry to a record. Returns undefined if the record was removed or was stored by a later release. */
 function toEngineRecord({ name, seq, message }: CachedRecord): EngineRecord | undefined {
   if (message.version !== version || message.bytes === null) return undefined
-  // Copy the bytes out of the shared buffer pool, or the whole pool would be sent to the peer's thread.
+  // Copy the bytes out of Node.js's shared buffer pool. Otherwise, the whole pool would be cloned when the record is
+  // posted to the peer's thread.
   return { name, revision: seq, bytes: new Uint8Array(Buffer.from(message.bytes, 'base64')) }
 }
 

@@ -20,7 +20,7 @@ export class NatsRequests {
   readonly #timeoutMs: number
   readonly #inbox = `_INBOX.${randomBytes(12).toString('hex')}`
   /**
-   * The pending requests by serial number, oldest first. Bounded by the number of concurrent requests that callers
+   * The pending requests by ID, oldest first. Its size is bounded by the number of concurrent requests that callers
    * make.
    */
   readonly #pendingRequests = new Map<string, PendingResponse>()

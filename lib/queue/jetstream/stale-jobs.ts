@@ -6,8 +6,8 @@ import { decodeName, type Streams } from './streams.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * The header that is set on the `started` message once a process has removed the stale jobs left by that server
- * restart.
+ * A header that shows that the stale jobs left by the latest server restart have been removed. It is set on the message
+ * on the `started` subject, which records that restart.
  */
 const sweptHeader = 'Swept'
 
@@ -37,8 +37,8 @@ export class StaleJobCleaner {
   }
 
   /**
-   * Whether a job has certainly been acknowledged. This detects stale jobs that the sweep missed because their outcomes
-   * had expired.
+   * Whether a job that is still in the stream is known to have been acknowledged. This detects stale jobs that the
+   * background cleanup missed because their outcomes had expired.
    */
   async isAcknowledged({ subject, seq }: StoredJob): Promise<boolean> {
     if (seq > (await this.#lastSequenceBeforeStart)) return false
@@ -86,7 +86,8 @@ export class StaleJobCleaner {
       messages.last('outcomes', 'outcome', token),
       messages.last('dead', 'dead', service, token),
     ])
-    // A job that is being revived is newer than its dead letter, so that dead letter doesn't replace it.
+    // The dead letter must belong to this message or a later one. A job that is being retried is newer than its dead
+    // letter, and isn't finished.
     return outcome !== undefined || (latest?.seq ?? 0) > seq || Number(letter?.headers.get('Job')) >= seq
   }
 }

@@ -18,8 +18,8 @@ const log = createDebug('telepathine:queue')
  */
 export const ackWaitMs = 10_000
 /**
- * How long requeue counts are retained, which is longer than any job delay. They are normally removed with their job,
- * unless the consumer dies at that moment.
+ * The TTL of a job's saved requeue counts. The counts are normally deleted when the job finishes, so this only cleans
+ * up after a consumer that died before deleting them. It must exceed the longest job delay.
  */
 const requeueCountRetentionMs = 400 * 86_400_000
 /**
@@ -29,13 +29,14 @@ const requeueCountRetentionMs = 400 * 86_400_000
 const minOutcomeRetentionMs = 6 * ackWaitMs
 const leaseRetentionMs = 86_400_000
 /**
- * How long the state of an unused lock is retained. Held locks are renewed continually. Once a free lock's state
- * expires, only the clock keeps its fencing token increasing.
+ * How long the state of an unused lock is retained. A held lock never expires this way, because it is renewed
+ * continually. Once the state has expired, the last fencing token is forgotten, and only the system clock ensures that
+ * the next one is higher.
  */
 const lockRetentionMs = 86_400_000
 /**
- * How many messages are kept for each lock, schedule or value. This must exceed the number of processes that try to
- * change it concurrently; see `storeAfter` in `messages.ts`.
+ * How many messages are kept for each lock, schedule or value. Compare-and-set reads this history to find the winning
+ * write (see `storeAfter` in `messages.ts`), so it must exceed the number of concurrent writers.
  */
 const maxHistoryPerSubject = 64
 /**
@@ -57,7 +58,10 @@ export class Streams {
   /** The names of the consumers that are known to exist, by job name. */
   readonly #consumerNames = new Map<string, Promise<string>>()
   readonly #creationSemaphore = new Semaphore({ maxHolders: maxConcurrentCreations })
-  /** The stream for leases. It is in memory, so a server without replicas loses it when it stops. */
+  /**
+   * The configuration of the stream that lists the jobs that each process holds. The stream is in memory, so a server
+   * without replicas loses it when it stops.
+   */
   #leaseStream: NewStream | undefined
   #optionalStreams: readonly NewStream[] = []
   /** The optional streams that this process uses. */
@@ -104,12 +108,12 @@ export class Streams {
   }
 
   /**
-   * Resolves to the sequence number of the last job that existed when the server started. If the server doesn't
-   * respond, it resolves to Infinity, so that all jobs are treated as possible redeliveries.
+   * Resolves to the sequence number of the last job that existed when the server started. Jobs up to that number may be
+   * redeliveries, because a killed server loses the deliveries and acknowledgments that it hadn't written yet. If the
+   * server doesn't respond, it resolves to Infinity, which covers all jobs.
    *
-   * A killed server loses the deliveries and acknowledgments that it hadn't written yet. It also loses the in-memory
-   * stream for leases, so the first process that finds that stream empty replays the recent removals, and then stores
-   * the sequence number in it.
+   * The number is kept in the in-memory stream for leases, which a restart clears. The first process that finds it
+   * missing replays the recent message removals, and then stores the new number.
    */
   async lastBeforeStart(): Promise<number> {
     try {
@@ -205,7 +209,8 @@ export class Streams {
         max_age: msToNanos(requeueCountRetentionMs),
       },
       {
-        // Values can be numerous and large, so keep their history only if the stream may be replicated.
+        // Values can be numerous and large, so keep their history only if the stream may be replicated, in which case
+        // compare-and-set needs it.
         ...(this.#replicas > 1 || this.#nc.info?.cluster ? history : last),
         name: messages.streamName('values'),
         subjects: [messages.subject('value', '*', '*')],
@@ -245,7 +250,7 @@ export class Streams {
   async #createStream(stream: NewStream): Promise<StreamInfo> {
     const messages = this.#streamClient
     if (stream.name === messages.streamName('jobs')) {
-      // Sequence numbers restart in a new stream, so purge the data that refers to the old ones.
+      // Sequence numbers restart in a new jobs stream, so purge the data that refers to the old ones.
       for (const [kind, subject] of [
         ['hops', 'hops.*'],
         ['leases', 'started'],
@@ -291,8 +296,8 @@ export class Streams {
             deliver_policy: DeliverPolicy.All,
             ack_wait: msToNanos(ackWaitMs),
             max_deliver: -1,
-            // No limit, because jobs that were requeued with a delay are treated as unacknowledged, and would block all
-            // others.
+            // Don't limit unacknowledged messages. Jobs that were requeued with a delay are treated as unacknowledged,
+            // so they would use up the limit and block all other jobs.
             max_ack_pending: -1,
             max_waiting: 8_192,
           }),
@@ -316,8 +321,8 @@ export class Streams {
   }
 
   /**
-   * Creates a consumer for a job name's dead letters that never pulls any. The server counts its pending messages,
-   * which is much faster than listing their subjects.
+   * Creates a JetStream consumer whose only purpose is to count a job name's dead letters. It never pulls a message, so
+   * its pending count is the number of dead letters. Reading that count is much faster than listing their subjects.
    */
   async createDeadLetterCounter(name: string, service: string): Promise<ConsumerInfo> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
@@ -345,7 +350,7 @@ function getRequiredUpdate(wanted: NewStream, { config, cluster }: StreamInfo): 
   }
   // A `max_age` of 0 retains messages forever.
   const isShort = config.max_age > 0 && config.max_age < maxAge
-  // This happens if the stream was created before its server joined a cluster.
+  // A stream has no history if it was created before its server joined a cluster.
   const lacksHistory = config.max_msgs_per_subject === 1 && history > 1
   if (!isShort && !lacksHistory && config.num_replicas >= replicas) return undefined
   return {
@@ -359,12 +364,12 @@ function ignoreMissingStream(error: unknown): void {
   if (errorCodeOf(error) !== ServerCode.noStream) throw error
 }
 
-/** Encodes any string as a single subject token. */
+/** Encodes any string as a single segment of a NATS subject. */
 export function encodeName(name: string): string {
   return Buffer.from(name).toString('base64url')
 }
 
-/** Decodes the name in the last token of a subject. */
+/** Decodes the name in the last segment of a NATS subject. */
 export function decodeLastToken(subject: string): string {
   return decodeName(subject.split('.').at(-1) as string)
 }

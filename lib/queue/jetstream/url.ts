@@ -7,7 +7,11 @@ export interface JetStreamUrl {
   readonly replicas: number
 }
 
-/** @throws TelepathineError `ERR_OPTION` if the URL is malformed */
+/**
+ * Parses a `nats:` queue URL.
+ *
+ * @throws TelepathineError `ERR_OPTION` if the URL is malformed
+ */
 export function parseUrl(url: string): JetStreamUrl {
   // `new URL` isn't used, because passwords may contain unencoded characters.
   const pattern = /^nats:\/\/(?:([^:/?]+)(?::([^/?]*))?@)?([^/?@]+)\/?(?:\?(.*))?$/

@@ -16,13 +16,16 @@ const messageFormatVersion = 1
 const headerBytes = 14
 /** Maximum number of concurrent calls. Any more would only wait at the server until their requests timed out. */
 const maxConcurrentCalls = 256
-/** Maximum attempts to publish a write that keeps losing to messages that don't change the value's revision. */
+/**
+ * Maximum attempts to publish one write. A write is retried if another message came first but left the value's revision
+ * unchanged.
+ */
 const maxPublishAttempts = 100
 
 /**
- * Stores each value as the last message on a subject, with the sequence number as its revision. A message is valid only
- * if it directly follows the last one that its writer saw; see `storeAfter` in `messages.ts`. A removal is also a
- * message, so that it can be conditional. With replicas, all reads go to the stream's leader.
+ * Stores each value as the last message on a NATS subject, with the sequence number as its revision. Writes use
+ * compare-and-set; see `storeAfter` in `messages.ts`. A removal is also a message, so that it can be conditional too.
+ * With replicas, all reads go to the stream's leader.
  */
 export class StreamValues implements EngineValues {
   readonly #streamClient: StreamClient
@@ -53,8 +56,8 @@ export class StreamValues implements EngineValues {
   }
 
   /**
-   * NATS cannot list a range of subjects, so each page requests all subjects of the group. Removed values keep their
-   * subjects, so each value is read too.
+   * Resolves to one page of a group's keys. NATS can't list a range of subjects, so each page requests all subjects of
+   * the group. Each value is read too, because removed values keep their subjects.
    */
   keys(group: string, after: string, limit: number): Promise<string[]> {
     return this.#runThrottled(async () => {
@@ -76,8 +79,8 @@ export class StreamValues implements EngineValues {
   }
 
   async #replace(subject: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
-    // Read before creating a value, because a cluster accepts any first message, so blind attempts would push the
-    // current value out of the subject's history.
+    // When creating a value, check first that it doesn't exist. A replicated stream stores such writes unconditionally,
+    // so repeated conflicting attempts would push the current value out of the subject's history.
     const readsFirst = revision === 0 && (bytes === undefined || this.#streamClient.isReplicated)
     for (let tries = 0; tries < maxPublishAttempts; tries++) {
       let after = revision
@@ -93,7 +96,10 @@ export class StreamValues implements EngineValues {
     throw new TelepathineError('ERR_QUEUE', `JetStream rejected a value ${maxPublishAttempts} times`)
   }
 
-  /** Publishes a write. Resolves to its sequence number, or to undefined if it certainly didn't take effect. */
+  /**
+   * Publishes a write that must follow the sequence number `after`. Resolves to its own sequence number, or to
+   * undefined on a conflict. Rejects if the result can't be determined.
+   */
   async #compareAndSet(subject: string, message: Buffer, after: number): Promise<number | undefined> {
     const messages = this.#streamClient
     let tries = 0
@@ -105,7 +111,8 @@ export class StreamValues implements EngineValues {
       })
     })
     if (seq === undefined ? tries === 1 : !messages.isReplicated) return seq
-    // The response to an earlier attempt was lost, or a cluster may have accepted several messages. The first one wins.
+    // The result is uncertain, because an earlier attempt's response was lost or a cluster may have accepted several
+    // concurrent writes. Check whether this write was stored first.
     const first = await messages.next('values', subject, after + 1)
     if (first === undefined || getAfterSequence(first.header) !== after) {
       throw new TelepathineError('ERR_QUEUE', 'JetStream no longer shows whether a value was stored')
@@ -134,12 +141,16 @@ function encodeMessage(bytes: Uint8Array | undefined): Buffer {
   return Buffer.concat(bytes === undefined ? head : [...head, bytes])
 }
 
-/** @throws TelepathineError `ERR_QUEUE` if a later release stored the value */
+/**
+ * Decodes a stored value. Returns undefined if it is missing or was removed.
+ *
+ * @throws TelepathineError `ERR_QUEUE` if a later release stored the value
+ */
 function decodeMessage({ seq, data }: CurrentMessage): EngineValue | undefined {
   if (data === undefined) return undefined
   if (data[0] !== messageFormatVersion) {
     throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
   }
-  // The value is copied, because a view would send the connection's whole buffer to the peer's thread.
+  // Copy the bytes, because posting a view to the peer's thread would clone the connection's whole buffer.
   return data[1] === 1 ? undefined : { revision: seq, bytes: new Uint8Array(data.subarray(headerBytes)) }
 }

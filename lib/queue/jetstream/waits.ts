@@ -19,15 +19,16 @@ export interface StreamWaitsDeps {
 }
 
 /**
- * Tracks job dependencies, in a stream that is created on first use.
+ * Tracks job dependencies, in a stream that is created on first use. A *waiter* is a job that depends on other jobs.
  *
  * ```
  * <name>.after.<dependency>.<waiter>   a link to a dependency that isn't known to have succeeded
  * <name>.after.failed.<waiter>         the token of a dependency that has failed permanently
  * ```
  *
- * A failure is stored first and then propagated along the links, while a waiter is linked first and then checks for
- * outcomes, so one always sees the other. Successes aren't propagated, because that would cost a request for every job.
+ * A failing job stores its outcome and then reads the links, whereas a new waiter stores its links and then reads the
+ * outcomes. If they race, at least one of them therefore sees the other. Successes aren't propagated to waiters,
+ * because that would cost a request for every job.
  */
 export class StreamWaits {
   readonly #deps: StreamWaitsDeps
@@ -59,8 +60,8 @@ export class StreamWaits {
   }
 
   /**
-   * Checks the dependencies of a linked job. `wasWaiting` is true if the job still had links, which means that it can't
-   * have started before.
+   * Checks the dependencies of a job that was passed to `link`. `wasWaiting` is true if the job still had unresolved
+   * dependencies, which means that it can't have started before.
    */
   async check(waiter: DependentJob): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
     const id = getWaiterId(waiter)
@@ -69,7 +70,8 @@ export class StreamWaits {
   }
 
   /**
-   * If a job has failed permanently, records the failure for its waiters and removes the job's own links.
+   * If a job has failed permanently, records the failure for the jobs that depend on it, and removes the links to its
+   * own dependencies.
    */
   async propagateFailure(job: DependentJob): Promise<void> {
     const { messages } = this.#deps
@@ -94,15 +96,18 @@ export class StreamWaits {
       const found = await Promise.all(
         tokens.slice(at, at + maxConcurrentRequests).map((token) => this.#checkDependency(token, id)),
       )
-      // It is safe to stop at an unfinished dependency, because other failures are propagated anyway and dead letters
-      // don't expire.
+      // It is safe to stop at an unfinished dependency without checking the rest. If one of them fails, the failure is
+      // propagated anyway, and a dead letter doesn't expire.
       const first = found.find((each) => typeof each === 'object') ?? found.find((each) => each === 'waits')
       if (first !== undefined) return first
     }
     return 'ready'
   }
 
-  /** Checks one dependency. If it has a final outcome, this records the failure for the waiter or removes the link. */
+  /**
+   * Checks one dependency of the job with this ID. If the dependency has failed permanently, the failure is recorded
+   * for the job. If it has succeeded or is unknown, its link is removed.
+   */
   async #checkDependency(token: string, id: string): Promise<Readiness> {
     const { messages } = this.#deps
     const status = await this.#dependencyStatus(token)
@@ -115,7 +120,8 @@ export class StreamWaits {
 
   /**
    * Looks up the status of a job. The streams are read in the order in which a job moves through them, so that a
-   * concurrent move can't hide it. A revived job moves backward, so the unfinished jobs are read again at the end.
+   * concurrent move can't hide it. A retried dead letter moves backward, so the unfinished jobs are read again at the
+   * end.
    */
   async #dependencyStatus(token: string): Promise<DependencyStatus> {
     const { messages, isUnfinished } = this.#deps
@@ -133,7 +139,10 @@ export class StreamWaits {
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
-  /** Returns the second-to-last segment of each of a waiter's subjects: a dependency's token, or `failed`. */
+  /**
+   * Resolves to the tokens of the dependencies that a job is still linked to, plus the string `failed` if a failure has
+   * been recorded for it.
+   */
   async #listLinks(id: string): Promise<string[]> {
     const { messages } = this.#deps
     const subjects = await messages.subjects('after', messages.subject('after', '*', id))
@@ -148,8 +157,8 @@ export class StreamWaits {
 }
 
 /**
- * Returns an ID that differs even between two jobs with the same key, because their bytes include the time of
- * `enqueue`.
+ * Returns a unique ID for a dependent job. Even two jobs with the same idempotency key get different IDs, because their
+ * bytes include the time of `enqueue`.
  */
 function getWaiterId({ token, bytes }: DependentJob): string {
   return createHash('sha256').update(token).update(bytes).digest('base64url').slice(0, 24)

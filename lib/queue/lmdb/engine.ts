@@ -134,8 +134,8 @@ class DirectoryHost implements EmbeddedHost {
   }
 
   async close(): Promise<void> {
-    // Close the socket only after the last transaction, because a process that is opening the queue needs it to pause
-    // this one's commits.
+    // Close this process's socket only now, after the last transaction. A process that opens the queue uses the socket
+    // to ask this process to pause its commits.
     this.#siblings.close()
     await this.#handle.close()
   }

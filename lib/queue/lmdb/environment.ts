@@ -36,8 +36,8 @@ export class Environment implements Table {
   readonly #backups = new Set<Promise<void>>()
   #isClosed = false
   /**
-   * Whether writes can join lmdb-js batches. Undefined until a test write has determined this, normally during
-   * `openQueue`.
+   * Whether writes can run inside lmdb-js batches, which avoids blocking the event loop; see `transaction.ts`.
+   * Undefined until a test write has determined this, normally during `openQueue`.
    */
   #canJoinBatches: boolean | undefined
 
@@ -52,8 +52,8 @@ export class Environment implements Table {
   }
 
   /**
-   * Releases the snapshot used by the latest reads. No process can reuse a page while a snapshot is open, and lmdb-js
-   * only releases it from a timer, which doesn't fire while the event loop is blocked.
+   * Releases the snapshot used by the latest reads. No process can reuse a database page while a snapshot refers to it.
+   * lmdb-js releases snapshots only from a timer, which doesn't fire while the event loop is blocked.
    */
   releaseSnapshot(): void {
     if (this.#fatalError === undefined) this.#database.resetReadTxn()
@@ -75,7 +75,10 @@ export class Environment implements Table {
     return this.#getDatabase().getRange(range)
   }
 
-  /** Runs transactions one at a time, because one that starts after LMDB has failed would never finish. */
+  /**
+   * Runs a function in a write transaction. Transactions run one at a time, because one that started after a fatal LMDB
+   * error would never finish.
+   */
   async transaction(act: () => void): Promise<void> {
     const before = this.#lastTransaction
     const transaction = before.then(() => this.#transact(act))
@@ -234,8 +237,8 @@ export async function openEnvironment(
     await closed
   }
   try {
-    // An additional user must wait too, because a process that is opening the directory right now hasn't asked it to
-    // pause its commits.
+    // Take the exclusive lock even when sharing an open environment. Another process may be opening the directory right
+    // now, and hasn't asked this new engine to pause its commits.
     if (!isFirst) await runExclusive(() => undefined)
     return { environment: await current.environment, close: leave }
   } catch (error) {

@@ -14,8 +14,8 @@ export interface LivenessLocks {
 }
 
 /**
- * The open(2) flags O_SHLOCK and O_EXLOCK, which take a lock like flock(2). They have the same values on all of these
- * platforms, but Node.js doesn't define them.
+ * The open(2) flags O_SHLOCK and O_EXLOCK, which take a lock like flock(2). They have the same values on macOS and the
+ * BSDs, but Node.js doesn't define them.
  */
 const sharedLockFlag = 0x10
 const exclusiveLockFlag = 0x20
@@ -24,7 +24,10 @@ const bsdPlatforms: readonly string[] = ['darwin', 'freebsd', 'netbsd', 'openbsd
 /** The error codes from a file system that doesn't support locks. */
 const locksUnsupportedCodes: readonly unknown[] = ['ENOTSUP', 'EOPNOTSUPP']
 
-/** Returns undefined on platforms where a refused connection is sufficient proof that a process is dead. */
+/**
+ * Creates the file locks that show whether a process is alive on macOS and the BSDs. Returns undefined on other
+ * platforms, where a refused connection is sufficient proof that a process is dead.
+ */
 export function createLivenessLocks(
   platform: string = process.platform,
   open: (path: string, flags: number) => number = openSync,

@@ -9,11 +9,17 @@ import type { SocketDirectory } from './socket-directory.js'
 
 /** A process that is opening the directory stops waiting for another process that hasn't responded for this long. */
 const responseTimeoutMs = 2_000
-/** How often a process that is still committing responds with `wait`. */
+/** How often a process sends a `wait` heartbeat after being asked to pause its commits, until it has done so. */
 const waitHeartbeatMs = 500
-/** The other processes resume commits after this time, even if the opening process hasn't closed its connection. */
+/**
+ * Maximum time that a process pauses its commits for another process that is opening the directory, even if that
+ * process hasn't closed its connection.
+ */
 const maxCommitPauseMs = 5_000
-/** The response that rejects a process with the same PID, which LMDB would mistake for this process. */
+/**
+ * The response that rejects an open request from a process with the same PID as this one. LMDB can't distinguish two
+ * such processes.
+ */
 const pidConflictLine = 'twin'
 
 /**
@@ -39,8 +45,8 @@ export class OpenCoordinator {
   readonly #id: string
   readonly #gate: TransactionGate
   /**
-   * Deferred responses to processes that must wait until this one has opened the directory. Undefined unless this
-   * process is opening it.
+   * Callbacks that grant other processes' open requests once this process has finished opening the directory. Undefined
+   * unless this process is opening it.
    */
   #deferredGrants: (() => void)[] | undefined
 
@@ -64,8 +70,8 @@ export class OpenCoordinator {
         const { holdCount } = this.#gate
         const asked = await this.#pauseAllCommits()
         try {
-          // Start over if a process has arrived since the others were asked, or if one has closed its connection and
-          // may be committing again.
+          // Start over if the pause isn't complete: a new process may have asked to open the directory in the meantime,
+          // or a paused process may have closed its connection and resumed its commits.
           const isExclusive = this.#gate.holdCount === holdCount && !this.#gate.isHeld
           if (isExclusive && asked.every(({ destroyed }) => !destroyed)) return open()
         } finally {
@@ -98,7 +104,7 @@ export class OpenCoordinator {
       stopHeartbeat()
       if (!socket.destroyed) {
         socket.write('go\n')
-        // The timer keeps this process alive, because a transaction may be waiting at the gate.
+        // The timer keeps this process alive, because a transaction may be waiting for the pause to end.
         await raceTimeout(refSystemTimers, maxCommitPauseMs, closed)
         socket.destroy()
       }
@@ -170,8 +176,8 @@ function isPidConflict(pid = '', namespace = ''): boolean {
 }
 
 /**
- * Blocks this process's transactions while other processes are opening the directory. The number of holds is bounded by
- * the number of processes.
+ * Blocks this process's transactions while other processes are opening the directory. Each such process takes one hold
+ * on the gate, so the number of holds is bounded by the number of processes.
  */
 export class TransactionGate {
   readonly #holds = new Set<Promise<void>>()

@@ -9,9 +9,13 @@ import { type SocketDirectory, openSocketDirectory } from './socket-directory.js
 
 const log = createDebug('telepathine:queue')
 
-/** Notices to a sibling process are dropped while more than this many bytes are buffered for it. */
+/**
+ * Notifications to another process that uses the queue are dropped while more than this many bytes are buffered for it.
+ */
 const maxBufferedBytes = 1 << 20
-/** Delay before retrying a connection that failed without proving that the sibling process is dead. */
+/**
+ * Delay before retrying a connection to another process, after an error that doesn't prove that the process is dead.
+ */
 const retryDelayMs = 1_000
 
 /**
@@ -151,8 +155,8 @@ export class SiblingProcesses {
     const sockets = this.#connections.get(id)
     this.#socketsWithDroppedNotices.delete(socket)
     sockets?.delete(socket)
-    // If another connection remains, request a recheck on it, because the sibling may have missed the last notices on
-    // this one.
+    // If another connection to this process remains, use it to ask the process to recheck the queue. It may have missed
+    // the last notifications on the closed connection.
     for (const other of sockets ?? []) return void other.write(`${recheckNotice}\n`)
     if (sockets === undefined) return
     this.#connections.delete(id)

@@ -24,6 +24,8 @@ export interface SocketDirectory {
 }
 
 /**
+ * Chooses the location of a queue's sockets for this platform and path length.
+ *
  * @param dir the queue's directory, whose path must be the same in all processes
  * @param id the ID of any process. Only its length matters, and all IDs have the same length.
  */

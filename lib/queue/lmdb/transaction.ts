@@ -20,18 +20,24 @@ import type { KeyPart } from '../embedded/table.js'
 
 export type Database = RootDatabase<unknown, KeyPart[]>
 
-/** Database options that make a batch start at its second operation, before its callback has returned. */
+/**
+ * Database options that make an lmdb-js batch start as soon as its second operation is queued, before its callback has
+ * returned.
+ */
 export const batchOptions = { eventTurnBatching: false, batchStartThreshold: 1, txnStartThreshold: 1 } as const
 
-/** How long each successive batch may block the event loop while waiting for the write lock, in ms. */
+/**
+ * How long each successive attempt at a transaction may block the event loop while waiting for the write lock, in ms.
+ */
 const lockTimeoutsMs = [2, 10, 50]
 /** The initial interval for polling the write lock. It grows with the elapsed time. */
 const initialPollMs = 0.02
 /**
- * Flags for a transaction that is neither abortable nor committed immediately, so that it becomes part of the batch.
+ * Flags that make a synchronous transaction part of the enclosing lmdb-js batch, by making it neither abortable nor
+ * committed immediately.
  */
 const joinBatchFlags = 0 as TransactionFlags
-/** A key that no row has. */
+/** A key that is never stored. Removing it is a no-op that starts a batch. */
 const nonexistentKey = ['absent']
 /** The key of the counter that each test write increments. */
 const trialCounterKey = ['trials']
@@ -39,14 +45,15 @@ const trialCounterKey = ['trials']
 /** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
 export async function transact(database: Database, act: () => void): Promise<void> {
   if (await tryBatches(database, act)) return
-  // Node.js's thread pool is busy, or other processes kept winning the lock. Either way, the lock was free a moment
-  // ago.
+  // No batch got the write lock in time, because Node.js's thread pool is busy or other processes kept winning the
+  // lock. Either way, the lock was free a moment ago, so fall back to a synchronous transaction.
   database.transactionSync(act)
 }
 
 /**
- * Tests whether a write joins a batch as {@link transact} assumes, and warns if it doesn't. Resolves to undefined if
- * the lock wasn't acquired in time, which is inconclusive. Rejects on a disk error.
+ * Tests whether a synchronous write becomes part of an lmdb-js batch, as {@link transact} assumes, and warns if it
+ * doesn't. Resolves to undefined if the write lock wasn't acquired in time, which is inconclusive. Rejects on a disk
+ * error.
  */
 export async function canJoinBatches(database: Database): Promise<boolean | undefined> {
   const stored = (): number => Number(database.get(trialCounterKey) ?? 0)

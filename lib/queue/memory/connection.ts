@@ -35,7 +35,10 @@ export interface ConnectionDeps {
   readonly faults: () => Faults
 }
 
-/** Blocks a crashed process forever. Each call creates a new promise, so that its callbacks can be collected. */
+/**
+ * Returns a promise that never settles, to stall the calls of a crashed process. Each call creates a new promise, so
+ * that its callbacks can be garbage collected.
+ */
 const hangForever = (): Promise<never> => new Promise(() => undefined)
 
 /** One process's connection to an in-memory queue, with simulated latency and failures. */
@@ -69,7 +72,8 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   soon(run: () => void): void {
-    // Virtual time doesn't advance between simulation runs, and a test may await a call at that point.
+    // In a simulation, use a microtask, because a test may await a call between simulation runs, when virtual time
+    // doesn't advance.
     if (this.clock.simulated === undefined) setImmediate(run)
     else queueMicrotask(run)
   }
@@ -121,7 +125,10 @@ export class MemoryConnection implements EmbeddedHost {
   #withFaults(engine: EmbeddedEngine): Engine {
     const { clock, random, faults } = this.#deps
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
-    /** Wraps a call that acquires a resource that only its result can release. It fails only before taking effect. */
+    /**
+     * Adds fault injection to a call that acquires a resource, such as a lock. It fails only before taking effect,
+     * because the caller needs the result to release the resource.
+     */
     const wrapAcquire =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {
@@ -129,7 +136,10 @@ export class MemoryConnection implements EmbeddedHost {
         this.#maybeFail(faults().failures)
         return call.apply(engine, args)
       }
-    /** Wraps a write, which may fail before or after its effect. Its transaction adds the delay. */
+    /**
+     * Adds fault injection to a write, which may fail before or after taking effect. Latency is simulated by the
+     * write's transaction.
+     */
     const wrapWrite =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {

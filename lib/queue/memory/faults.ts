@@ -21,7 +21,11 @@ export const noFaults: Faults = { failures: 0, latencyMs: [0, 0], isAway: false 
 const maxLatencyMs = 3_600_000
 const faultOptions = new OptionReader<QueueFaults>(['failures', 'latencyMs', 'isAway'])
 
-/** @throws TelepathineError `ERR_OPTION` */
+/**
+ * Validates the fault options, and fills in the defaults.
+ *
+ * @throws TelepathineError `ERR_OPTION` if an option is invalid
+ */
 export function checkFaults(given: QueueFaults): Faults {
   const { failures = 0, latencyMs = noFaults.latencyMs, isAway = false } = faultOptions.read(given)
   if (!Array.isArray(latencyMs) || latencyMs.length !== 2)

@@ -99,8 +99,8 @@ function compareKeys(a: readonly KeyPart[], b: readonly KeyPart[]): number {
 }
 
 /**
- * Compares strings by code point, as LMDB does. `<` compares UTF-16 code units, which would sort U+FFFD after the end
- * of every range.
+ * Compares strings by code point, as LMDB does. `<` compares UTF-16 code units, which would sort U+FFFD after U+10FFFF,
+ * the upper bound of every range scan.
  */
 function compareStrings(a: string, b: string): number {
   let at = 0

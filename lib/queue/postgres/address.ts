@@ -23,8 +23,8 @@ interface PoolOptions {
 const host = String.raw`(?:\[[^\]@]*\]|[^/?#@:,]*)(?::\d*)?`
 const query = String.raw`(?:[^#&=@]*(?:=[^#&]*)?&)*[^#&=@]*(?:=[^#&]*)?`
 /**
- * A password with an unencoded `/`, `?` or `#` doesn't match, because `pg` would mistake part of it for the host and
- * reveal it.
+ * Matches a valid PostgreSQL URL. A URL whose password has an unencoded `/`, `?` or `#` doesn't match, because `pg`
+ * would mistake part of the password for the host and reveal it.
  */
 const urlPattern = new RegExp(String.raw`^(postgres(?:ql)?://)(?:[^/?#]*@)?(${host}(?:/[^?#@]*)?)(?:\?${query})?$`)
 
@@ -52,7 +52,10 @@ export function poolUrl({ options }: DatabasePool): string {
   return connectionString.startsWith('postgres') ? redactUrl(connectionString) : 'postgres://'
 }
 
-/** The connection options that are read from a client instead of the pool, because a client applies `pg`'s defaults. */
+/**
+ * The connection options to read from a `pg` client instead of from the pool's options, because only a client applies
+ * `pg`'s defaults.
+ */
 const resolvedOptions = ['host', 'port', 'database', 'user', 'password', 'ssl']
 const otherOptions = [
   'connectionString',
@@ -67,8 +70,8 @@ const otherOptions = [
 ]
 
 /**
- * Returns the options that another thread needs to connect the same way as a pool, or undefined if they include a
- * function or class.
+ * Returns the options that another thread needs to connect the same way as a pool. Returns undefined if they include a
+ * function or class, which can't be sent to a thread.
  */
 export function getPoolConfig(pool: DatabasePool): object | undefined {
   const options = pool.options as Readonly<Record<string, unknown>>
@@ -96,7 +99,8 @@ export interface PgModule {
 }
 
 /**
- * Returns the `pg` module if the application has loaded it. If it hasn't, it can't have changed the module's defaults.
+ * Returns the `pg` module if the application has already loaded it. Otherwise, the application can't have changed
+ * `pg.defaults`, so there is no need to load it.
  */
 export function getLoadedPgModule(): PgModule | undefined {
   try {
@@ -123,7 +127,7 @@ function cloneOptions(options: readonly unknown[][]): object | undefined {
   }
   const { ssl } = config
   if (typeof ssl === 'object' && ssl?.secureContext !== undefined) return undefined
-  // `pg` makes the private key non-enumerable, so a clone would lose it.
+  // Copy the private key explicitly, because `pg` makes it non-enumerable and a clone would lose it.
   if (typeof ssl === 'object' && ssl !== null) config.ssl = { ...ssl, key: ssl.key }
   try {
     return structuredClone(config)

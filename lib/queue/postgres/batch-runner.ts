@@ -8,7 +8,10 @@ import { groupEvents, type BatchArguments, type BatchEvents } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Interval between reconciliations; see {@link BatchRunner}. */
+/**
+ * Interval between reconciliations, which compare this process's jobs and locks with the database; see
+ * {@link BatchRunner}.
+ */
 export const reconcileIntervalMs = 1_000
 /** Retry delay after a failed batch, unless a call triggers a batch sooner. */
 const retryDelayMs = 250
@@ -18,8 +21,8 @@ export interface BatchParticipant {
   /** Adds this component's pending work to a batch. Returns a function that receives the batch's events. */
   contribute(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void
   /**
-   * Called when a batch fails, in which case it may still have taken effect. After a transient failure, unsent work
-   * MUST remain pending.
+   * Called when a batch fails, although the batch may still have taken effect. After a transient failure, the component
+   * MUST keep its unsent work for the next batch.
    */
   onBatchFailed(error: unknown): void
   /** Whether this component has work for another batch. */
@@ -30,7 +33,7 @@ export interface BatchRunnerDeps {
   readonly database: Database
   readonly lease: ProcessLease
   readonly keepMs: number
-  /** Called once a second, before a reconciliation. */
+  /** Called once a second, before this process's state is reconciled with the database. */
   readonly onTick: () => void
   /** Called after all participants have received the events of a batch. */
   readonly afterBatch: (events: BatchEvents) => void
@@ -144,7 +147,8 @@ export class BatchRunner {
   }
 
   #checkLeaseExpiry({ lease = [] }: BatchEvents): void {
-    // An outage can make all leases expire, so other processes get one lease period to renew before they are evicted.
+    // A database outage can make all leases expire. After a failed batch, wait one lease period before evicting other
+    // processes, so that they have time to renew.
     const isSteady = systemClock.now() - this.#failedAt > leaseMs
     for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.onLeaseExpired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))

@@ -4,7 +4,7 @@ import { maxResultBytes, maxRows, maxArgumentBytes } from './sql/define.js'
 /** Approximate size of the JSON syntax that each item adds to a statement, in bytes. */
 const itemOverheadBytes = 128
 
-/** An engine call that is waiting for its statement. */
+/** An engine call that is waiting to be sent in a SQL statement, or for its result. */
 export interface PendingCall<Item, Result> {
   readonly item: Item
   /** How many bytes the call adds to a statement. */
@@ -21,7 +21,11 @@ export class CallQueue<Item, Result> {
     return this.#waiting.length === 0
   }
 
-  /** @param size the size of the item's binary data, which is sent as hex */
+  /**
+   * Queues a call, and resolves to its result.
+   *
+   * @param size the size of the item's binary data in bytes, which is sent as hex
+   */
   add(item: Item, size = 0): Promise<Result> {
     const bytes = itemOverheadBytes + 2 * size
     return new Promise((resolve, reject) => this.#waiting.push({ item, bytes, resolve, reject }))
@@ -54,8 +58,8 @@ export class CallQueue<Item, Result> {
   }
 
   /**
-   * Rejects the calls of a failed statement. It also rejects the waiting calls, which would otherwise wait for another
-   * timeout. After a transient failure, unsent calls stay queued instead.
+   * Rejects the calls of a failed statement. It also rejects the calls that are still queued, which would otherwise
+   * wait for another timeout. After a transient failure, calls that weren't sent stay queued instead.
    */
   fail(taken: readonly PendingCall<Item, Result>[], error: unknown): void {
     const { isUnsent, isTransient } = getFailureInfo(error)

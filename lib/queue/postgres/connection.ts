@@ -44,6 +44,8 @@ export class PgConnection {
   #isQueryInFlight = false
 
   /**
+   * Checks out a connection from a pool, with a timeout.
+   *
    * @param sqlComment an SQL comment to prepend to each statement
    * @param onBroken called if the server or the network closes the connection
    */
@@ -110,7 +112,8 @@ export class PgConnection {
   }
 
   /**
-   * Whether a statement failed because the connection was closed. The server sends such an error before it disconnects.
+   * Whether a statement failed because the connection was closed. The error code is checked too, because the server
+   * sends its error before the socket closes.
    */
   isDisconnectError(error: unknown): boolean {
     return this.#isBroken || /^(57P|08)/.test(String(errorCodeOf(error)))
@@ -142,9 +145,9 @@ export class PgConnection {
  * Returns the timeout for opening a connection, in ms. `connect_timeout` and `PGCONNECT_TIMEOUT` are in seconds, as in
  * libpq.
  *
- * A value of 0 selects the default, because a connection that never opens would stall the queue permanently. `pg`
- * ignores the environment variable, so a low value is assumed to be meant for other programs, and doesn't shorten the
- * default.
+ * A value of 0 selects the default instead of disabling the timeout, because a connection that never opens would stall
+ * the queue permanently. `PGCONNECT_TIMEOUT` can only lengthen the default: `pg` itself ignores it, so a low value is
+ * assumed to be meant for other programs.
  */
 export function getConnectTimeoutMs(
   options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>,
@@ -156,8 +159,8 @@ export function getConnectTimeoutMs(
 }
 
 /**
- * Whether PgBouncer rejected a statement because it has no server connection. Only the message reveals this, because
- * the code is the same when the server is lost during the statement.
+ * Whether PgBouncer rejected a statement because it has no server connection. The message has to be checked, because
+ * the error code is the same when the server is lost during the statement.
  */
 export function isPoolerRejection(error: unknown): boolean {
   const rejectionPattern = /^(pgbouncer cannot connect to server|server login has been failing|query_wait_timeout)/
@@ -170,8 +173,8 @@ export function isReadOnlyError(error: unknown): boolean {
 }
 
 /**
- * Runs `fallback` if a read-only server rejects a shared statement. The server rejects the whole statement because of a
- * single write, so a read that was batched into it has to be retried separately.
+ * Waits for a read that was batched with other calls, and runs `fallback` instead if a read-only server rejects the
+ * batch. A single write makes the server reject the whole statement, so the read has to be retried on its own.
  */
 export function withReadOnlyFallback<T>(shared: Promise<T>, fallback: () => Promise<T>): Promise<T> {
   return shared.catch((error: unknown) => (isReadOnlyError(error) ? fallback() : Promise.reject(error)))

@@ -15,7 +15,10 @@ const bytesPerTimeoutMs = 1_000
 
 const deadlockCode = '40P01'
 const serializationFailureCode = '40001'
-/** The idle timeout releases the row locks of a process that stalls before its commit. */
+/**
+ * Starts a `read committed` transaction. Its idle timeout releases the row locks of a process that stalls before
+ * committing.
+ */
 const idleTimeoutSql = `set local idle_in_transaction_session_timeout = ${statementTimeoutMs}`
 const beginSql = `begin isolation level read committed; ${idleTimeoutSql}`
 
@@ -56,8 +59,8 @@ export class Database {
   }
 
   /**
-   * Runs a plain query that locks no rows. It needs no SQL function, so it works with every schema version. `@` stands
-   * for the schema.
+   * Runs a plain query that locks no rows. It needs no SQL function, so it works with every schema version. Each `@` in
+   * the query is replaced with the schema name.
    */
   select(kind: string, text: string): ReturnType<Query> {
     const statement = text.replaceAll('@', this.#schemaInfo.schema)
@@ -99,8 +102,8 @@ export class Database {
       }
     }
     const sendingMs = (json.length + (payload?.length ?? 0)) / bytesPerTimeoutMs
-    // A batch (`step`) isn't retried here. It is rebuilt for each attempt, so that a consumer or lock request can end
-    // during an outage.
+    // Don't retry a batch (the `step` function) here. The batch runner rebuilds it for each attempt, so that it leaves
+    // out consumers and lock requests that were stopped during an outage.
     const send = () => this.#scheduler.use(name, timeoutMs + sendingMs, ({ query }) => run(query), name === 'step')
     return JSON.parse(await (readOnlyFunctions.has(name) ? runReadOnly(send) : send())) as Row[]
   }
@@ -120,7 +123,7 @@ export class Database {
       if (hasStricterIsolation) await query('commit')
       return `[${rows.join()}]`
     } catch (error) {
-      // Roll back, because the connection stays in use after these two errors.
+      // Roll back explicitly, because the connection stays in use after a deadlock or a read-only error.
       if (hasStricterIsolation && (errorCodeOf(error) === deadlockCode || isReadOnlyError(error)))
         await query('rollback')
       throw error

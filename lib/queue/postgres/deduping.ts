@@ -11,7 +11,10 @@ import { toDedupedArgument, type SchemaInfo, type BatchArguments, type BatchEven
 const maxIdsPerBatch = 200
 /** Approximate size of the JSON around a job's bytes, which are sent as hex. */
 const jsonOverheadBytes = 200
-/** A locked job is retried after a delay that doubles from `minLockRetryMs` to `maxLockRetryMs`. */
+/**
+ * If another transaction has locked a job, the write to that job is retried after a delay that doubles from
+ * `minLockRetryMs` to `maxLockRetryMs`.
+ */
 const minLockRetryMs = 2
 const maxLockRetryMs = 250
 /** The maximum retry delay grows by this much per locked job, so that their retries leave time for other work. */
@@ -24,7 +27,7 @@ interface IdCalls {
   retryDelayMs: number
 }
 
-/** The first `count` calls for an ID, merged into one job in the in-flight batch. */
+/** The first `count` calls for a `dedupe` ID, merged into one job in the in-flight batch. */
 interface SentCalls {
   readonly waiting: IdCalls
   readonly count: number
@@ -38,7 +41,11 @@ export function nextLockRetryMs(lastMs: number, count: number): number {
   return Math.min(Math.max(minLockRetryMs, 2 * lastMs), Math.max(maxLockRetryMs, retryMsPerLockedJob * count))
 }
 
-/** @throws TelepathineError `ERR_OPTION` if the schema has the functions of release 1.2.0 */
+/**
+ * Checks that the installed schema supports the `dedupe` option.
+ *
+ * @throws TelepathineError `ERR_OPTION` if the schema has the functions of release 1.2.0
+ */
 export function assertDedupeSupported({ version, schema }: SchemaInfo): void {
   if (version > 1) return
   const remedy = 'have its owner run the SQL that "telepathine sql <name>" prints, and restart'
@@ -47,7 +54,8 @@ export function assertDedupeSupported({ version, schema }: SchemaInfo): void {
 
 /**
  * Collects jobs with a `dedupe` ID for the next batch. Calls for the same ID keep their order, and are merged into one
- * job. An ID that another transaction has locked waits here, so that it doesn't delay other work.
+ * job. If another transaction has locked an ID, its calls wait here and are retried, so that they don't delay other
+ * work.
  */
 export class PendingDedupedJobs implements BatchParticipant {
   readonly #runner: BatchRunner
@@ -128,7 +136,10 @@ export class PendingDedupedJobs implements BatchParticipant {
   }
 }
 
-/** Merges the first `count` calls into one job. A job with a blob is never merged, or its blob would be left behind. */
+/**
+ * Merges the oldest calls for a `dedupe` ID into one job, and returns it with the number of calls merged. A job with a
+ * blob is never merged with others, because its blob could then be leaked.
+ */
 function mergeCalls(calls: IdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
   const blobAt = calls.findIndex(({ item }) => item.blob !== undefined)
   const jobs = calls.slice(0, blobAt < 0 ? undefined : Math.max(blobAt, 1)).map(({ item }) => item)

@@ -73,8 +73,10 @@ function createEntryAccess({ call }: SqlClient, onJobsStaged: () => void) {
 }
 
 /**
+ * Creates the engine's `values` and `records` capabilities.
+ *
  * @param forLeases a client for the connection that is reserved for leases
- * @param onJobsStaged called after jobs were added to the inbox
+ * @param onJobsStaged called after jobs were added to the `inbox` table
  */
 export function createEntryApis(
   functions: SqlClient,

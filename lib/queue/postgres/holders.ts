@@ -1,7 +1,7 @@
 /**
- * An ID under which a process holds jobs. The database indexes held jobs only by holder, so a statement that searches
- * for one reads all jobs of that holder. A process with very many jobs therefore spreads them over several holders,
- * whose IDs differ from the process ID in the last four digits.
+ * An ID under which a process holds jobs, stored in each job's `holder` column. The database indexes held jobs only by
+ * that column, so a search for one held job reads all jobs with the same holder ID. A process with very many jobs
+ * therefore spreads them over several holder IDs, which differ from the process ID in the last four digits.
  */
 import { randomUUID } from 'node:crypto'
 import type { DeliveryKey, BatchArguments } from './wire.js'
@@ -21,8 +21,8 @@ export function newProcessId(): string {
 }
 
 /**
- * The holders of one process. An empty holder is never removed, because the database may list jobs under it that this
- * process doesn't know about.
+ * The holder IDs of one process; see {@link Holder}. An empty holder is never removed, because the database may list
+ * jobs under it that this process doesn't know about.
  */
 export class HolderPool {
   readonly #processId: string
@@ -30,7 +30,7 @@ export class HolderPool {
   readonly #holders: Holder[] = [{ id: undefined, keys: new Set() }]
   #nextToReconcile = 0
 
-  /** @param maxJobs a holder with this many jobs claims no more */
+  /** @param maxJobs the number of held jobs after which new jobs are claimed under another holder ID */
   constructor(process: string, maxJobs: number) {
     this.#processId = process
     this.#maxJobs = maxJobs
@@ -44,7 +44,10 @@ export class HolderPool {
     return holder
   }
 
-  /** Returns the next range of holders that fits in one reconciliation, and the tokens of their jobs. */
+  /**
+   * Returns the range of holder IDs whose jobs the next reconciliation compares with the database, and the tokens of
+   * those jobs. Successive calls rotate through all holders.
+   */
   nextToReconcile(): Pick<Required<BatchArguments>, 'compared' | 'held'> {
     const first = this.#nextToReconcile
     const held: string[] = []

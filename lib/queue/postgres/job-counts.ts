@@ -8,9 +8,12 @@ import { byteaLiteral, selectJSON } from './select.js'
 import { maxRows } from './sql/define.js'
 import { type Hex, maxPriority, hexToString } from './wire.js'
 
-/** The limit on each count in the first round, and the factor by which that limit grows in each later round. */
+/**
+ * Jobs are counted in rounds, with a growing limit on each count. This is the limit in the first round, and the factor
+ * by which it grows in each later round.
+ */
 const limitGrowthFactor = 10
-/** Maximum number of jobs that a later round counts, across all job names. */
+/** Maximum number of jobs that each counting round after the first may read, across all job names. */
 const maxScanned = 100_000
 
 /** The condition and column order of each index whose first column is `service`. */

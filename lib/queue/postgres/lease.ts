@@ -11,8 +11,8 @@ const renewIntervalMs = 1_000
 /** Delay before retrying a failed renewal. */
 const retryDelayMs = 250
 /**
- * How long this process relies on a renewal. It gives up its locks before the lease expires, so that their functions
- * have time to finish.
+ * How long this process relies on a lease renewal. It is shorter than the lease, so that functions running under a lock
+ * have time to finish before another process can acquire it.
  */
 const safeLeaseMs = leaseMs - 2_000
 
@@ -66,8 +66,8 @@ export class ProcessLease {
   }
 
   /**
-   * Renews the lease once. The database measures the lease from a later time than `sentAt`, so this process always
-   * gives up first.
+   * Renews the lease once. The database times the lease from when it receives the statement, which is after `sentAt`,
+   * so this process always stops relying on the lease before it expires.
    */
   async #renew(): Promise<void> {
     const sentAt = systemClock.now()

@@ -7,11 +7,11 @@ import type { ProcessLease } from './lease.js'
 import { reconcileIntervalMs, type BatchParticipant, type BatchRunner } from './batch-runner.js'
 import { type Hex, type BatchArguments, type BatchEvents, toHex } from './wire.js'
 
-/** The minimum polling interval for a waiting request. */
+/** The minimum polling interval for a request that is waiting for a lock. */
 const minPollMs = 10
 /**
- * Maximum number of lock requests that one batch attempts, and also that it removes. Each grant updates the same
- * counter row, which gets slower with every update within a statement.
+ * Maximum number of lock acquisitions that one batch attempts, and also of lock requests that it removes. Each grant
+ * updates the fencing token counter, and that row gets slower with every update within a statement.
  */
 const maxRequestsPerBatch = 200
 
@@ -38,8 +38,8 @@ interface LockQueue {
 }
 
 /**
- * Manages this process's locks. Requests queue in the database, and the first one acquires the lock in a batch run by
- * its own process. A lock lasts as long as that process's lease.
+ * Manages this process's locks. Lock requests queue in the database. When a request reaches the front, it is granted in
+ * the next batch that its own process runs. A lock lasts as long as that process's lease.
  */
 export class PgLocks implements BatchParticipant {
   readonly #runner: BatchRunner
@@ -55,18 +55,18 @@ export class PgLocks implements BatchParticipant {
    */
   readonly #heldLocks = new Map<number, LockRequest['lost'] | undefined>()
   /**
-   * The requests to remove from the database, by ID. Each promise resolves after one attempt, because reconciliation
-   * removes any request that this process no longer tracks.
+   * The lock requests to remove from the database, by ID. Each promise resolves after one attempt, even a failed one,
+   * because the periodic reconciliation removes any request that this process no longer tracks.
    */
   readonly #pendingRemovals = new Map<number, Deferred<void>>()
   #sentRemovals: readonly Deferred<void>[] = []
   /** The error from the last batch, if it failed. */
   #lastError: unknown
   #lastId = 0
-  /** The lowest request ID that the next reconciliation compares. */
+  /** The lowest lock request ID that the next reconciliation compares with the database. */
   #reconcileFromId = 0
 
-  /** @param maxReconciled the maximum number of requests that one reconciliation compares */
+  /** @param maxReconciled the maximum number of lock requests that one reconciliation compares with the database */
   constructor(runner: BatchRunner, lease: ProcessLease, maxReconciled: number) {
     this.#maxReconciled = maxReconciled
     this.#runner = runner
@@ -158,14 +158,15 @@ export class PgLocks implements BatchParticipant {
   }
 
   /**
-   * Handles a failed batch. A request that is already queued in the database keeps waiting, because the database may
-   * recover in time. Any other request is treated as unsent, because the next reconciliation removes it from the
-   * database.
+   * Handles a failed batch. A lock request that is already queued in the database keeps waiting, because the database
+   * may recover in time. Any other request is treated as never sent. That is safe even if it was stored, because the
+   * next reconciliation removes it.
    */
   onBatchFailed(error: unknown): void {
     this.#lastError = markUnsent(error)
     const { isTransient } = getFailureInfo(error)
-    // The next reconciliation retries the queued requests. The others are resubmitted in their original order.
+    // Requests that are already queued in the database are retried by the next reconciliation. After a transient
+    // failure, the others are resubmitted in their original order.
     this.#pendingAttempts.clear()
     for (const waiter of this.#waiters.values()) {
       if (waiter.hasAttempted) continue
@@ -199,12 +200,12 @@ export class PgLocks implements BatchParticipant {
   }
 
   /**
-   * Schedules a waiter's next poll, because processes that aren't in a cluster get no notices. The delay is a quarter
-   * of the time since the lock last changed hands, multiplied by the number of requests ahead. It is capped at a
-   * quarter of the time that the waiter has already waited.
+   * Schedules a waiting request's next attempt. Polling is needed because processes that aren't in a cluster aren't
+   * notified when a lock is released. The delay is a quarter of the time since the lock last changed hands, multiplied
+   * by the number of requests ahead. It is capped at a quarter of the time that the request has already waited.
    *
-   * @param place the waiter's position in the queue. It is unknown after the first attempt, when this process holds the
-   *   lock, and with SQL functions older than version 4.
+   * @param place the request's position in the queue. It is unknown after the first attempt, when this process holds
+   *   the lock, and with SQL functions older than version 4.
    */
   #scheduleNextPoll(waiter: LockWaiter, place: readonly [headTicket: number, ahead: number] | undefined): void {
     waiter.hasAttempted = true

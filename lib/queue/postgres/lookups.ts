@@ -38,7 +38,10 @@ export class JobLookups {
     return (await this.#readJobs([token]))[0]
   }
 
-  /** Resolves to the outcomes for the first of these tokens, up to the size limit of a statement. */
+  /**
+   * Resolves to the outcomes for these tokens, in order. If they exceed the size limit of a statement, only the first
+   * ones are returned.
+   */
   async outcomes(tokens: readonly string[]): Promise<(Uint8Array | undefined)[]> {
     const query = `select json_build_array(outcome) from (
         select at, outcome,
@@ -57,8 +60,8 @@ export class JobLookups {
   }
 
   /**
-   * Lists the newest finished jobs. Outcomes are indexed only by expiration time, so this filters the newest ones of
-   * all job names.
+   * Lists the newest finished jobs with a job name. Outcomes are indexed only by expiration time, so this reads the
+   * newest `maxHistoryScan` outcomes of all job names and filters them.
    */
   newestFinished(service: string, limit: number, from: string | undefined): Promise<JobPage<FoundJob>> {
     const query = `select json_build_array(token, due || '-' || id, size) from (
@@ -116,7 +119,10 @@ function tokenRowsSql(tokens: readonly string[]): string {
   return `json_array_elements_text(convert_from(${byteaLiteral(JSON.stringify(tokens))}, 'utf8')::json)`
 }
 
-/** Parses a page's `next` cursor. Without a cursor, it returns a position above all others. */
+/**
+ * Parses a page's `next` cursor. Without a cursor, it returns the highest possible position, so that the listing starts
+ * at the newest job.
+ */
 function parseCursor(from: string | undefined): [bigint, bigint] {
   const [first = 2n ** 63n - 1n, second = 0n] = from?.split('-').map(BigInt) ?? []
   return [first, second]

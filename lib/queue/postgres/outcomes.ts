@@ -9,7 +9,10 @@ import { hexToBytes, type Hex, type BatchArguments, type BatchEvents } from './w
 /** Maximum number of watched jobs whose outcomes one batch reads. */
 const maxWatchReadsPerBatch = 5_000
 
-/** Reads and watches job outcomes. A watched job is checked after a notice from its worker, and also once a second. */
+/**
+ * Reads and watches job outcomes. A watched job is checked when its worker's process sends a notification, and also
+ * once a second.
+ */
 export class OutcomeReader implements BatchParticipant {
   readonly #runner: BatchRunner
   readonly #watches = new Map<string, Set<OutcomeListener>>()
@@ -88,8 +91,8 @@ export class OutcomeReader implements BatchParticipant {
   }
 
   /**
-   * Reads the outcomes of all watched jobs outside of a batch, because a read-only replica still receives new outcomes.
-   * If this fails, the next reconciliation retries it.
+   * Reads the outcomes of all watched jobs outside of a batch. Used when the server is a read-only replica, which
+   * rejects batches but still receives new outcomes. If this fails, the next reconciliation retries it.
    */
   async #pollDirectly(): Promise<void> {
     this.#isPollingDirectly = true

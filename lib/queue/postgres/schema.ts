@@ -53,8 +53,8 @@ const v1EntryPoints = `step evict peers stage has abort revive rules set_rule re
   record_changes put_blob blob`.split(/\s+/)
 
 /**
- * The functions of release 1.2.0 that must be replaced, because they would overlook blob chunks, additional holders or
- * a job's lost workers.
+ * The functions of release 1.2.0 that an upgrade must replace. They don't know about chunked blobs, processes with
+ * several holder IDs, or the count of a job's lost workers.
  */
 const replacedV1EntryPoints = ['evict', 'put_blob', 'blob', 'revive']
 const otherV1EntryPoints = v1EntryPoints.filter((name) => !replacedV1EntryPoints.includes(name))

@@ -11,13 +11,13 @@ const log = createDebug('telepathine:queue')
 
 const minServerVersion = 13
 /**
- * Release 1.2.0 creates its schema without taking the migration lock. If it wins the race, a second attempt upgrades
- * that schema.
+ * Maximum attempts to run the migration. Release 1.2.0 creates its schema without taking the migration lock, so it can
+ * make the first attempt fail. The second attempt then upgrades that schema.
  */
 const maxMigrationAttempts = 2
 /**
- * An upgrade that only improves performance doesn't wait for a migration tool's transaction, which may stay open for a
- * long time.
+ * Sets a short lock timeout for optional upgrades, so that they don't wait for a migration tool's transaction, which
+ * may stay open for a long time.
  */
 const shortLockTimeoutSql = "set local lock_timeout = '1s';\n"
 

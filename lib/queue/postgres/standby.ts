@@ -8,14 +8,14 @@ interface NoticeSource {
 }
 
 /**
- * Counts the cancelled waits of each client with one permanent listener. A listener per statement would exceed the
- * emitter's listener limit.
+ * For each client, the number of its commits whose wait for a synchronous standby was cancelled. One permanent listener
+ * per client updates it, because a listener per statement would exceed the emitter's listener limit.
  */
 const cancellationCounters = new WeakMap<object, { cancelled: number }>()
 
 /**
- * Returns a function that throws if one of this client's waits for a standby has been cancelled since this call. It
- * only works with `pg` clients, which emit the warning.
+ * Returns a function that throws if, since this call, one of the client's commits stopped waiting for a synchronous
+ * standby. It only works with `pg` clients, which emit the server's warning about that.
  */
 export function watchStandby(client: object): () => void {
   const counter = cancellationCounters.get(client) ?? listen(client)
@@ -30,7 +30,7 @@ function listen(client: NoticeSource): { cancelled: number } {
   const counter = { cancelled: 0 }
   cancellationCounters.set(client, counter)
   client.on?.('notice', ({ routine }) => {
-    // Matches the routine, because the text of the warning depends on the server's language.
+    // Match the name of the server routine that raised the warning, because its text depends on the server's language.
     if (routine === 'SyncRepWaitForLSN') counter.cancelled++
   })
   return counter

@@ -4,7 +4,9 @@ import { getFailureInfo, markUnsent, withFailureInfo } from '../failures.js'
 import { type PgConnection, isReadOnlyError, toQueueError } from './connection.js'
 import { DisconnectedError, StalledConnectionError, type ConnectionSlot } from './connection-slots.js'
 
-/** After a failure that took this long, waiting statements fail too, instead of each timing out in turn. */
+/**
+ * If a statement takes this long to fail, the statements queued behind it fail too, instead of each timing out in turn.
+ */
 const slowFailureMs = 1_000
 /** Delay before each connection attempt during an outage. */
 const reconnectDelayMs = 50

@@ -9,7 +9,7 @@ import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
 import type { SqlClient } from './database.js'
 import { hexToBytes, type Hex, type SchemaInfo, hexToString, toHex } from './wire.js'
 
-/** Delay before retrying a write whose key is reserved for another write. */
+/** Delay before retrying a write whose key is reserved for another update that has kept conflicting. */
 const reservedRetryMs = 10
 
 /** A read or a write. A write without `bytes` removes the key. */

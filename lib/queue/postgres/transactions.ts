@@ -12,8 +12,8 @@ import { watchStandby } from './standby.js'
 import { toDedupedArgument, type SchemaInfo, toJobArgument, type StagedJobResult } from './wire.js'
 
 /**
- * The engine can't see when the user's transaction commits, so it polls for the job at intervals that double from
- * `firstPollMs` to `lastPollMs`. After that, the regular reconciliation finds it.
+ * The engine can't see when the user's transaction commits, so it polls for the new job at intervals that double from
+ * `firstPollMs` to `lastPollMs`. After that, the engine's regular once-a-second poll finds it.
  */
 const firstPollMs = 10
 const lastPollMs = 640
@@ -75,9 +75,10 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
         if (pollDelayMs > firstPollMs) schedulePoll(firstPollMs)
         const staged = parseStagedResult(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
         if (staged.isInTransaction) return staged
-        // A client may not report that its wait for a standby was cancelled. The queue therefore makes a commit of its
-        // own, because a standby that confirms this later commit also has the job. A borrowed pool is only checked for
-        // warnings, because the callers waiting here may hold all of its connections.
+        // The job has been committed, but the client may not report that the commit stopped waiting for a synchronous
+        // standby. The queue therefore makes a commit of its own, because a standby that confirms this later commit
+        // also has the job. If the queue shares the user's pool, it only checks the client for warnings, because the
+        // callers waiting here may hold all of the pool's connections.
         if (checkStandby !== undefined) checkStandby()
         else await engine.putBlob(randomUUID(), new Uint8Array(1), true).catch(failAfterWrite)
         if (isBorrowed && !('on' in client)) {

@@ -17,11 +17,14 @@ const maxRoundOperations = 1_000
 const maxRoundBytes = 4 << 20
 const maxConflicts = 1_000
 /**
- * A round that has been conflicting for this long reserves its key with a claim. Otherwise, a process closer to the
- * server would always win.
+ * An update that has had revision conflicts for this long reserves its key for its next attempt. Otherwise, a process
+ * with lower latency to the server would always win.
  */
 const claimAfterMs = 50
-/** Maximum attempts to release a claim on a key. An attempt can fail only because of an older claim. */
+/**
+ * Maximum attempts to release a reservation on a key. An attempt can fail only because an older update has reserved the
+ * key.
+ */
 const maxReleaseAttempts = 10
 
 /**
@@ -55,8 +58,8 @@ interface PendingOperation {
 type OperationResult = { readonly result: unknown } | { readonly error: unknown }
 
 /**
- * The tentative result of applying a key's first queued operations to a value. Callers receive it only after the engine
- * has confirmed it.
+ * The result of applying a key's first queued operations to a value in memory. Callers receive their results only after
+ * the engine has confirmed the write.
  */
 interface TentativeResult {
   readonly value: ItemValue | undefined
@@ -74,9 +77,12 @@ export class KeyQueue {
   readonly #deps: StoreDeps
   readonly #key: string
   #pendingOperations: PendingOperation[] = []
-  /** How many of the waiting operations are in the current round. */
+  /** How many of the queued operations belong to the current round, which is committed as one write. */
   #roundSize = 0
-  /** How many of the round's operations are in its latest draft, or undefined if there is no draft yet. */
+  /**
+   * How many of the current round's operations were included in its latest tentative result, or undefined if none has
+   * been computed yet.
+   */
   #appliedCount: number | undefined
 
   /** @param onEmpty called when no operations are left. No more operations may be added after that. */
@@ -110,7 +116,8 @@ export class KeyQueue {
         await this.#runRound()
       } catch (error) {
         this.#failRound(error)
-        // During an outage, each group of waiting rounds would otherwise wait for another timeout.
+        // Reject the operations on the store's other keys that are waiting for the semaphore too. During an outage,
+        // each group of them would otherwise wait for another timeout.
         if (errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient)
           limit.rejectWaiting(markUnsent(error))
       }
@@ -125,7 +132,8 @@ export class KeyQueue {
     const { kind } = operation
     if (kind === 'update' && operation.seen !== undefined && this.#roundSize === 1) {
       const { value, outcomes } = this.#applyOperations(operation.seen)
-      // Only a write verifies the revision, so an update that would change nothing must read the current value instead.
+      // Try the write with the item that the caller read earlier. Only a write verifies that this item is still
+      // current, so an update that would change nothing must read the current value instead.
       if (!isSameValue(value, operation.seen)) {
         const result = await this.#writeChange({ value, revision: operation.seen.revision })
         return result.isDone ? this.#settleOperations(outcomes) : this.#compareAndSet(result.found)
@@ -158,12 +166,13 @@ export class KeyQueue {
         if (hasClaimed) await this.#releaseClaim(startedAt, found)
         return this.#settleOperations(outcomes)
       }
-      // A conflict returns a value read after this point, so all operations queued so far can join the retry.
+      // If the write conflicts, it returns a value that was read after this point, so all operations queued so far can
+      // safely join the retry.
       this.#roundSize = this.#pendingOperations.length
       const claim = conflicts > 0 && clock.wall() - startedAt >= claimAfterMs ? startedAt : undefined
       const result = await this.#writeChange({ value, revision: found?.revision ?? 0, claim })
       if (result.isDone) {
-        // A value that replaces an expired one inherits its claim.
+        // A value that replaces an expired one keeps the key's reservation, so release it explicitly.
         if (hasClaimed && found === undefined) await this.#releaseClaim(startedAt)
         return this.#settleOperations(outcomes)
       }
@@ -176,20 +185,20 @@ export class KeyQueue {
   }
 
   /**
-   * Releases this round's claim, so that other processes don't have to wait for it to expire. Only a write to a live
-   * value releases a claim, so the value is rewritten unchanged.
+   * Releases this update's reservation of the key, so that other processes don't have to wait for it to expire. Only a
+   * write to a live value releases a reservation, so the value is rewritten unchanged.
    */
   async #releaseClaim(claim: number, known?: Item): Promise<void> {
     try {
       let found = known ?? (await this.#deps.engine.get(this.#deps.store, this.#key))
       for (let tries = 0; found !== undefined && tries < maxReleaseAttempts; tries++) {
         const result = await this.#writeChange({ value: found, revision: found.revision, claim })
-        // A rejection at the same revision shows that the claim belongs to another process.
+        // If the write is rejected although the revision matches, the key is reserved by another process.
         if (result.isDone || result.found?.revision === found.revision) return
         found = result.found
       }
     } catch (error) {
-      // The operations have already taken effect, and the claim expires automatically.
+      // Only log the error, because the operations have already taken effect and the reservation expires automatically.
       log('%O', error)
     }
   }
@@ -214,8 +223,8 @@ export class KeyQueue {
   }
 
   /**
-   * Fails the current round. Only the writes in the draft were sent, so after a transient failure, the other operations
-   * are retried in another round.
+   * Handles a failed round by rejecting the writes that it sent. Its other operations had no effect, so after a
+   * transient failure they are retried in the next round, and otherwise they are rejected as unsent.
    */
   #failRound(error: unknown): void {
     const [{ isTransient }, forUnsent] = [getFailureInfo(error), markUnsent(error)]

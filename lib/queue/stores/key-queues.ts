@@ -7,8 +7,8 @@ import { KeyQueue, type Operation, type StoreDeps } from './key-queue.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 /**
- * Limits the number and total size of each store's in-flight rounds. Otherwise a burst would become one long commit, or
- * one large message to the engine's thread, and delay jobs, locks and other stores.
+ * Limits the number and total size of each store's concurrent reads and writes. Otherwise, a burst would become one
+ * long commit, or one large message to the engine's thread, and delay jobs, locks and other stores.
  */
 const roundLimits = { maxHolders: 1_000, maxWeight: 4 << 20 }
 

@@ -10,8 +10,8 @@ import type { KeyQueues } from './key-queues.js'
 import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.js'
 
 /**
- * A symbol under which an update function can carry the item that `getWithItem` returned for its key. The update then
- * skips its read, unless the key has changed since.
+ * The symbol of a property that can be set on an update function, to pass the item that `getWithItem` returned for its
+ * key. The update then skips its initial read, unless the key has changed since.
  *
  * @internal
  */
@@ -121,7 +121,8 @@ export class Store<V = unknown> {
       return [this.#encode(next, expiry ?? old?.expiresAt ?? Infinity), next]
     }
     const item = (change as { [seenItem]?: Item | ItemValue })[seenItem]
-    // A value that was read from a pending write in the same round has no revision, so it can't be used.
+    // An item has no revision if the read was served from a write that was batched with it. Such an item can't be used
+    // for compare-and-set.
     const seen = item !== undefined && 'revision' in item ? item : undefined
     return (await this.#keyQueues.add(this.name, key, { kind: 'update', apply, seen })) as Next
   }

@@ -32,7 +32,7 @@ const lockWaits = new Map<number, AbortController>()
 const reportBatcher = new MessageBatcher<ThreadReport>(port)
 const report = (what: ThreadReport): void => reportBatcher.send(what)
 
-/** Crashes the thread with an uncaught error, so that the main thread replaces it. */
+/** Crashes this thread with an uncaught error, so that `ThreadClient` replaces it. */
 function crashThread(why: Error): void {
   setImmediate(() => {
     throw why

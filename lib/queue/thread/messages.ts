@@ -84,9 +84,9 @@ export class MessageBatcher<T> {
 }
 
 /**
- * Copies any byte array that is a view of a large buffer, because the whole buffer would otherwise be sent. Small
- * arrays keep sharing Node.js's pool, because each separate buffer in a message costs time. It recurses into arrays and
- * objects, and doesn't modify the original.
+ * Prepares a value for `postMessage` by copying any byte array that is a view of a large buffer, because the whole
+ * buffer would otherwise be sent. Small arrays keep sharing Node.js's buffer pool, because each separate buffer in a
+ * message costs time. It recurses into arrays and objects, and doesn't modify the original.
  */
 export function copyBufferViews<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value

@@ -38,8 +38,8 @@ export interface DeliveryRule {
   /** Returns whether a result ends the delivery, so that the thread can stop tracking it. */
   readonly endsDelivery: (result: unknown) => boolean
   /**
-   * Whether the method stores an outcome. If so, it rejects after its thread has failed, because the caller would
-   * otherwise assume that the outcome was stored.
+   * Whether the method stores an outcome. If so, it rejects when the thread that delivered the job has failed, because
+   * the caller would otherwise assume that the outcome was stored.
    */
   readonly storesOutcome?: true
 }

@@ -28,8 +28,8 @@ export function getNetworkDefaults(): NetworkDefaults {
 }
 
 /**
- * Applies only the settings that differ from this thread's. With `--use-openssl-ca`, the CA list omits those that
- * OpenSSL trusts, so setting it needlessly would remove them.
+ * Applies the parent thread's network settings, but only those that differ from this thread's. With `--use-openssl-ca`,
+ * the CA list omits the CAs that OpenSSL trusts, so setting that list needlessly would remove them.
  */
 export function applyNetworkDefaults({
   caCertificates,

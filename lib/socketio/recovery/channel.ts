@@ -2,21 +2,32 @@ import type { AdapterHub, LocalServer } from '../hub.js'
 import type { MessageImportance } from '../remote-peer.js'
 import type { SenderPosition, SequenceTracker } from './positions.js'
 
-/** Sent in place of a Socket.IO response type to mark a recovery message. Servers on 1.1.0 ignore it. */
+/**
+ * Sent in place of a Socket.IO response type to mark a connection state recovery message. Servers on release 1.1.0
+ * ignore it.
+ */
 export const recoveryMessageType = 'recovery'
 
 /** How long a server waits for another server's response. */
 export const recoveryTimeoutMs = 5_000
 
-/** A server is assumed to have discovered the others this long after it has opened and its peer has started. */
+/**
+ * A server is assumed to have discovered all other servers once it has been open, with its peer running, for this long.
+ */
 const joinWindowMs = 2_000
 
-/** Included in every recovery message. It arrives after all packets that its sender has sent so far. */
+/**
+ * A server's view of the packets sent in its group, included in every recovery message. Messages are ordered, so the
+ * status arrives after all packets that the server had sent by then.
+ */
 interface ServerStatus {
   readonly own: SenderPosition
   /** The live servers that respond to recovery messages. */
   readonly servers: readonly string[]
-  /** The positions of other recent senders: servers that are gone, are on 1.1.0, or have only just been discovered. */
+  /**
+   * The latest packet seen from each recent sender that doesn't respond to recovery messages, because it is gone, runs
+   * release 1.1.0, or has only just been discovered.
+   */
   readonly silent: readonly SenderPosition[]
 }
 
@@ -34,19 +45,23 @@ export interface RecoveryResponse<Body> {
 }
 
 /**
- * Carries connection state recovery requests between the servers in a group. A server with recovery disabled responds
- * too, because its status reveals whether any of its packets are missing.
+ * Carries connection state recovery requests between the Socket.IO servers of one namespace. A server with recovery
+ * disabled responds too, because its latest sequence number tells the others whether they have missed any of its
+ * packets.
  */
 export class RecoveryChannel {
   /** Request handlers, keyed by method. A handler's result becomes the response body. */
   readonly handlers = new Map<string, (body: never, from: string) => unknown>()
-  /** How long the position of a departed sender remains relevant. 0 if recovery is disabled. */
+  /**
+   * How long after a departed server's last packet its sequence number is still reported to other servers. 0 if
+   * recovery is disabled.
+   */
   windowMs = 0
   readonly #hub: AdapterHub
   readonly #server: LocalServer
   readonly #sequences: SequenceTracker
   readonly #openedAt: number
-  /** Servers that have sent a status. A failed server is kept, because it may return. */
+  /** The servers that have sent a recovery message. A failed server is kept in the set, because it may return. */
   readonly #respondingServers = new Set<string>()
   readonly #pendingRequests = new Map<
     number,
@@ -69,7 +84,10 @@ export class RecoveryChannel {
     return [...this.#respondingServers].filter((uid) => live.has(uid))
   }
 
-  /** Whether no other server responds, and no peer has joined recently that may be about to add one. */
+  /**
+   * Whether no other server responds to recovery messages, and none is likely to appear from a peer that has just
+   * joined.
+   */
   get isAlone(): boolean {
     return this.servers.length === 0 && !this.#hub.hasRecentJoiner
   }
@@ -84,7 +102,10 @@ export class RecoveryChannel {
     return this.#hub.hasLeft(this.#server)
   }
 
-  /** The positions of this server, the other live servers, and recent senders. */
+  /**
+   * The latest known sequence number of this server, each other live server, and each server that recently sent
+   * packets.
+   */
   get positions(): SenderPosition[] {
     const live = new Set(this.#hub.otherLiveServers(this.#server))
     return [this.#sequences.own, ...this.#sequences.others(([uid, , ageMs]) => live.has(uid) || ageMs < this.windowMs)]
@@ -114,7 +135,7 @@ export class RecoveryChannel {
     const { id, method, body, status } = message as RecoveryMessage
     this.#applyStatus(from, status)
     if (method === undefined) return this.#pendingRequests.get(id)?.end({ body, status })
-    // Only the response to a claim carries packets.
+    // Only the response to a `claim` request contains client packets, so only its loss at shutdown needs a warning.
     const importance = method === 'claim' ? 'packet' : 'optional'
     this.#send(from, { id, body: await this.handlers.get(method)?.(body as never, from) }, importance)
   }
@@ -122,8 +143,8 @@ export class RecoveryChannel {
   handleServerLost(uid: string): void {
     for (const { to, end } of this.#pendingRequests.values()) if (to === uid) end()
     if (this.windowMs === 0 || this.#sequences.lastSequence(uid) === 0) return
-    // The lost server's last packets may have reached only some servers, so compare positions. Wait a microtask,
-    // because the hub lists the server again immediately if its stream merely restarted.
+    // The lost server's last packets may have reached only some servers, so exchange sequence numbers with the others.
+    // Wait a microtask first, because if only its message stream restarted, the server reappears immediately.
     queueMicrotask(() => {
       const { servers } = this
       if (!servers.includes(uid)) for (const other of servers) this.exchangeStatus(other)

@@ -1,6 +1,9 @@
 import type { Clock } from '../../common/time/clock.js'
 
-/** The sequence number and age of a server's latest packet. Using an age means that clocks don't need to agree. */
+/**
+ * How far a sending server has got: the sequence number and age of its latest packet. It has an age rather than a
+ * timestamp, so that servers' clocks don't need to agree.
+ */
 export type SenderPosition = readonly [uid: string, number: number, ageMs: number]
 
 /** A range of packets from one sender that will never arrive. */
@@ -17,9 +20,9 @@ export interface PacketGap {
 }
 
 /**
- * The sequence number for a packet that is addressed only to its sender's own sockets. Other servers receive it only
- * because any socket can join another socket's room, so losing it isn't a gap. Release 1.2.0 delivers packets whose
- * number is between 0 and 1.
+ * A placeholder sequence number for a packet that is addressed only to sockets on the sending server. Other servers
+ * receive such a packet only because any socket can join another socket's room, so losing it isn't treated as a gap.
+ * The value is between 0 and 1, so that release 1.2.0 still delivers the packet.
  */
 export const untrackedSequence = 0.5
 
@@ -39,7 +42,10 @@ export class SequenceTracker {
   /** When this server last sent a packet for other servers' clients. Undefined if send times aren't tracked. */
   #sentAt: number | undefined
 
-  /** @param isTimed whether the caller reports its packets with {@link SequenceTracker.recordSendTime} */
+  /**
+   * @param isTimed whether to track send times, which the caller then reports with
+   *   {@link SequenceTracker.recordSendTime}
+   */
   constructor(uid: string, clock: Clock, isTimed: boolean) {
     this.#uid = uid
     this.#clock = clock
@@ -83,7 +89,10 @@ export class SequenceTracker {
     if (number > this.lastSequence(uid)) this.#setSenderPosition(uid, number, now)
   }
 
-  /** Advances a sender to a position up to which no more packets will arrive, and reports a gap if any are missing. */
+  /**
+   * Records that no more of a sender's packets will arrive up to the given sequence number, and reports a gap if any of
+   * them are missing.
+   */
   advanceTo([uid, number, ageMs]: SenderPosition): void {
     if (uid !== this.#uid) this.#skipTo(uid, number, this.#clock.now() - ageMs)
   }

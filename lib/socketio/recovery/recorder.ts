@@ -15,7 +15,10 @@ export interface SocketsChange {
   readonly number?: number | undefined
 }
 
-/** The number of characters of a server's UID that are included in an offset. */
+/**
+ * The number of characters of a server's UID that are included in an offset, which is Socket.IO's ID for a recoverable
+ * packet.
+ */
 const offsetUidLength = 10
 
 export function isOffset(value: string): boolean {
@@ -29,7 +32,10 @@ export function toReplayArguments({ bytes, offset }: StoredPacket): unknown[] {
   return [...fromPayload({ data, flags } as Payload), offset]
 }
 
-/** Applies a namespace's activity to its sessions: packets, room changes, disconnections and gaps. */
+/**
+ * Keeps a namespace's recoverable sessions up to date with emitted packets, room changes, forced disconnections and
+ * lost packets.
+ */
 export class SessionRecorder {
   readonly #adapter: Adapter
   readonly #uid: string
@@ -37,7 +43,10 @@ export class SessionRecorder {
   readonly #sequences: SequenceTracker
   readonly #sessions: SessionTable
   readonly #transfers: SessionTransfers
-  /** Called with the number of connections that were closed because of a gap. */
+  /**
+   * Called with the number of client connections that were closed because this server missed packets from another
+   * server.
+   */
   onConnectionsClosed: (count: number) => void = () => undefined
   #offsetCounter = 0
 
@@ -88,8 +97,8 @@ export class SessionRecorder {
     }
     const alreadyReceived: string[] = []
     for (const session of sessions) {
-      // A session that has moved here already received an untracked packet from its sender, and must not receive it
-      // twice.
+      // Skip a session that has moved here from another server, if that server already added this packet. For an
+      // untracked packet, that is the case if it is addressed to the session's own socket.
       if (number === untrackedSequence ? opts.rooms.has(session.sid) : session.hasHandled(uid, number))
         alreadyReceived.push(session.sid)
       else add(session)
@@ -132,12 +141,12 @@ export class SessionRecorder {
 
   #trackSequence(uid: string, number: number, { rooms }: Audience): void {
     if (uid !== this.#uid) return this.#sequences.recordArrival(uid, number)
-    // Don't record the time for `socket.emit`, which doesn't affect other servers. A new server may emit to its clients
-    // before it has discovered the others.
+    // Don't record a send time for `socket.emit`, which is irrelevant to other servers' clients. A new server may emit
+    // to its own clients before it has discovered the others, and they must not treat that as missed packets.
     if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#sequences.recordSendTime()
   }
 
-  /** Returns undefined if the packet can't be encoded. */
+  /** Encodes a packet for storing in sessions. Returns undefined if it can't be encoded. */
   #encodePacket(offset: string, data: readonly unknown[]): StoredPacket | undefined {
     try {
       const payload = toPayload(data, {}, !this.#adapter.nsp.server.opts.parser)
@@ -153,8 +162,8 @@ export class SessionRecorder {
     const apply = (session: ClientSession): void => {
       if (!session.mayNeedPackets(uid, number, at)) return
       this.#sessions.delete(session)
-      // Reconnecting is the only way for a client to learn that it missed packets. A gap on first contact with a sender
-      // disconnects only recovered clients, because they were guaranteed all packets.
+      // Close the connection, because reconnecting is the only way for a client to learn that it missed packets. If the
+      // sender was unknown until now, only disconnect recovered clients, because only they were guaranteed all packets.
       const socket = this.#adapter.nsp.sockets.get(session.sid)
       if (socket === undefined || (isFirstContact && !socket.recovered)) return
       closed++

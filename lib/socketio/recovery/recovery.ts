@@ -41,8 +41,9 @@ const maxPrivateIdLength = 64
 /**
  * Implements Socket.IO's connection state recovery for one namespace on one server.
  *
- * Each session is held by a single server, which adds every packet for that client to it. When a client reconnects to a
- * different server, its session moves there. A session is discarded as soon as one of its packets may be missing.
+ * Each client's session is held by a single server, which stores every packet for that client in the session. When the
+ * client reconnects to a different server, the session moves there. A session is discarded as soon as one of its
+ * packets may be missing.
  */
 export class SessionRecovery {
   readonly recorder: SessionRecorder
@@ -76,11 +77,15 @@ export class SessionRecovery {
     channel.handlers.set('take', (pids: string[], from) => this.#acceptHandoff(from, pids))
   }
 
-  /** Called when a socket joins a room. A socket joins its own room first, just before the `connect` event. */
+  /**
+   * Called when a socket joins a room. This is how new sockets are detected, because a socket joins its own room just
+   * before the `connect` event.
+   */
   handleJoin(sid: string): void {
     const { nsp } = this.#adapter
     if (nsp.sockets.has(sid) && this.#sessions.bySid(sid)?.state !== 'connected') {
-      // Run before the application's listeners, regardless of when it added or removed them.
+      // Prepend the listener each time, so that it runs before the application's `connect` listeners, even if the
+      // application has since added or removed some.
       nsp.off('connect', this.#onConnect).prependOnceListener('connect', this.#onConnect)
     }
   }
@@ -94,8 +99,8 @@ export class SessionRecovery {
   }
 
   /**
-   * Called when a socket is removed. Unless its session was persisted, it was disconnected deliberately or rejected by
-   * a middleware.
+   * Called when a socket is removed. Discards its session unless Socket.IO has persisted it, because the socket was
+   * otherwise disconnected deliberately or rejected by a middleware.
    */
   handleRemoved(sid: string): void {
     const session = this.#sessions.bySid(sid)
@@ -121,7 +126,8 @@ export class SessionRecovery {
       const holder = lookup.holders.get(pid)
       if (this.#hasSession(pid)) await this.#transfers.catchUp([pid], lookup.silent)
       else if (holder !== undefined) {
-        // Extend the deadline, because a full batch leaves some sessions for the next round.
+        // Extend the deadline if any session arrived. The response has a size limit, so this session may only come with
+        // a later request.
         if (await this.#transfers.fetch(holder, [[pid, offset]], lookup)) end = this.#clock.now() + recoveryTimeoutMs
       } else if (lookup.isAlone && this.#channel.isJoining) continue
       // Look twice, because a single lookup can miss a session that is moving between servers.
@@ -132,8 +138,8 @@ export class SessionRecovery {
   }
 
   /**
-   * Invalidates all sessions after a restart, because they lack the packets sent while the peer was stopped. A client
-   * could reconnect before a gap reveals that.
+   * Invalidates all sessions when the peer restarts, because they lack the packets that other servers sent while it was
+   * stopped. Waiting for a sequence gap to reveal this isn't safe, since a client could reconnect first.
    */
   handleRejoin(): void {
     for (const session of this.#sessions.all()) {
@@ -183,8 +189,8 @@ export class SessionRecovery {
     if (session === undefined) return undefined
     this.#sessions.update(session, { state: 'resuming', until: this.#clock.now() + this.#heartbeatTimeoutMs })
     session.replayedCount = session.packets.length
-    // A client buffers replayed packets until it is connected, and keeps them if the connection fails first. If it
-    // returns with this same offset, there is no way to tell how many of them it has.
+    // Prevent a second recovery from the same offset. A client buffers replayed packets until it is connected, and
+    // keeps them if the connection fails first, so there would be no way to tell how many of them it has.
     if (session.replayedCount > 0) session.baseOffset = ''
     const { sid, rooms, data, packets } = session
     return { sid, pid, rooms: [...rooms], data, missedPackets: packets.map(toReplayArguments) }
@@ -202,7 +208,7 @@ export class SessionRecovery {
 
   #disconnectSocket(sid: string): void {
     const socket = this.#adapter.nsp.sockets.get(sid) as Socket | undefined
-    // Without `discard`, closing would wait for the client.
+    // Pass `discard: true`. Otherwise, Engine.IO would wait for the client before closing.
     socket?.conn.close(true)
   }
 
@@ -229,11 +235,12 @@ export class SessionRecovery {
   }
 
   /**
-   * Takes over sessions from a closing server. Resolves to false if that server should retry, or undefined if it should
-   * try another one.
+   * Takes over sessions from the closing server `holder`. Resolves to true when done, false if `holder` should retry,
+   * or undefined if it should try another server.
    */
   async #acceptHandoff(holder: string, pids: readonly string[]): Promise<boolean | undefined> {
-    // An emit-only server is often a script, which would exit without handing off the sessions.
+    // Decline if this server accepts no clients. Such an emit-only server is often a script, which would exit without
+    // handing off the sessions.
     if (this.#adapter.nsp.server.engine === undefined) return undefined
     const lookup = await this.#lookup.find()
     if (this.#isLeaving) return undefined

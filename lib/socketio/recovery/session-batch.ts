@@ -28,7 +28,10 @@ type PackedSession = [
 const fullBatchBytes = 4 << 20
 /** Maximum size of a session, chosen so that it still fits in a message after a nearly full batch. */
 const maxSessionBytes = maxMessageBytes - 4 * fullBatchBytes
-/** An upper bound on the encoded size of a packet's offset and index, or of a sender's sequence number entry. */
+/**
+ * An upper bound on the encoded size of one bookkeeping entry: a packet's offset and index, or a sender's UID and
+ * sequence number.
+ */
 const maxEntryOverheadBytes = 32
 
 /** Builds a {@link SessionBatch}. */
@@ -72,7 +75,11 @@ export class SessionPacker {
   }
 }
 
-/** @param packedAt the earliest time at which the batch could have been built */
+/**
+ * Restores the sessions in a batch received from another server.
+ *
+ * @param packedAt the earliest time at which the batch could have been built
+ */
 export function unpackSessions(batch: SessionBatch, packedAt: number): ClientSession[] {
   // Copy the bytes, so that a packet doesn't keep the whole message in memory.
   const packets = batch.packets.map(([offset, bytes]) => ({ offset, bytes: Buffer.from(bytes), at: packedAt }))

@@ -2,19 +2,23 @@ import type { RecoveryChannel } from './channel.js'
 import type { SenderPosition } from './positions.js'
 
 /**
- * The result of a lookup that all live servers responded to. This implies that their earlier packets have either
- * arrived or been detected as gaps.
+ * The result of a session lookup that all live servers responded to. Responses are ordered with packets, so each packet
+ * that those servers sent earlier has either arrived or been detected as lost.
  */
 export interface LookupResult {
   /** Maps each session's private ID to the server that holds it. */
   readonly holders: ReadonlyMap<string, string>
-  /** The highest positions that other servers have seen for senders that don't respond or are gone. */
+  /**
+   * For each sender that is gone or doesn't respond to lookups, the highest sequence number that another server has
+   * seen from it.
+   */
   readonly silent: readonly SenderPosition[]
   readonly isAlone: boolean
 }
 
 /**
- * All clients in a round get their replays in one event loop iteration, and a long one would make the server look dead.
+ * Maximum number of sessions looked up in one batch of requests (a round). Their missed packets are all replayed in one
+ * event loop iteration, and blocking the event loop for too long would make the server look dead.
  */
 const maxSessionsPerRound = 50
 
@@ -35,14 +39,18 @@ export class SessionLookup {
     channel.handlers.set('survey', (pids: string[]) => pids.filter(hasSession))
   }
 
-  /** Resolves to undefined if there is no response from a server that this one, or any other, considers alive. */
+  /**
+   * Asks all servers which of them holds the session `pid`. Resolves to undefined if the result is incomplete: some
+   * server didn't respond, although this server or another one considers it alive.
+   */
   find(pid?: string): Promise<LookupResult | undefined> {
     if (this.#nextRound === undefined || this.#nextRound.pids.length === maxSessionsPerRound) {
       const pids: string[] = []
       const isOverflow = this.#nextRound !== undefined
       const result = this.#lastRound.then((previous) => {
         if (this.#nextRound?.pids === pids) this.#nextRound = undefined
-        // Queued rounds fail together, so that an unresponsive server delays them only once.
+        // If the previous round of lookups failed, fail the rounds queued behind it too, so that they don't each wait
+        // for the same unresponsive server.
         return isOverflow && previous === undefined ? undefined : this.#queryServers(pids)
       })
       this.#nextRound = { pids, result }

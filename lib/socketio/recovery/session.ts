@@ -37,20 +37,26 @@ export class ClientSession {
    * socket.
    */
   state: 'connected' | 'away' | 'resuming' = 'connected'
-  /** While connected, packets are kept until at least this time. Otherwise, this is when the session expires. */
+  /**
+   * While the client is connected, the time until which no packets are pruned. Otherwise, the time at which the session
+   * expires.
+   */
   until = 0
   /** `rooms` and `data` hold the socket's rooms and `socket.data` while the client isn't connected. */
   rooms = new Set<string>()
   data: unknown
   /** The stored packets, in delivery order. */
   packets: StoredPacket[] = []
-  /** The offset of the packet that precedes `packets`. Empty if a client can't resume from that point. */
+  /** The offset of the last packet before those in `packets`. Empty if a client can't resume from that point. */
   baseOffset = ''
   /** Whether packets may be missing, in which case the session is discarded when its connection closes. */
   mayHaveGaps = false
   /** The number of packets that were replayed before the socket was connected. */
   replayedCount = 0
-  /** For each sender, the sequence number up to which the session's previous servers handled its packets. */
+  /**
+   * For each sending server, the last sequence number that was handled while the session was on another server. Those
+   * packets must not be added again.
+   */
   handledSequences: ReadonlyMap<string, number> | undefined
 
   constructor(sid: string, pid: string, since: number) {
@@ -67,14 +73,17 @@ export class ClientSession {
     return number !== undefined && number <= (this.handledSequences?.get(uid) ?? 0)
   }
 
-  /** Whether the client could miss something if a sender's packets up to `number` never arrive. */
+  /**
+   * Whether losing the packets from the server `uid` up to `number`, the last of which was sent at `sentAt`, could
+   * affect this client.
+   */
   mayNeedPackets(uid: string, number: number, sentAt: number): boolean {
     return this.since <= sentAt && !this.hasHandled(uid, number)
   }
 
   /**
-   * Drops the packets that the client has received. Returns false if the offset is unknown, so that the missed packets
-   * can't be determined.
+   * Drops the packets up to `offset`, which the client has received. Returns false if the offset is unknown, in which
+   * case the missed packets can't be determined.
    */
   acknowledge(offset: string): boolean {
     if (offset === this.baseOffset) return true

@@ -15,7 +15,10 @@ export class SessionTable {
   readonly #disconnectedByRoom = new Map<string, Set<ClientSession>>()
   #cancelSweep: (() => void) | undefined
 
-  /** @param heartbeatMs if a client is still connected this long after a packet was sent, it has received the packet */
+  /**
+   * @param heartbeatMs the ping interval plus the ping timeout. A client that is still connected this long after a
+   *   packet was sent must have received it.
+   */
   constructor(clock: Clock, heartbeatMs: number) {
     this.#clock = clock
     this.#heartbeatMs = heartbeatMs
@@ -34,7 +37,7 @@ export class SessionTable {
     return this.#bySid.get(sid)
   }
 
-  /** Returns the sessions in an audience that have no connected socket. */
+  /** Returns the sessions without a connected socket that a broadcast is addressed to. */
   findDisconnected(audience: Audience): ClientSession[] {
     if (this.#disconnected.size === 0) return []
     const { rooms } = audience

@@ -6,34 +6,41 @@ import type { ClientSession } from './session.js'
 import type { SessionTable } from './sessions.js'
 import type { LookupResult } from './session-lookup.js'
 
-/** A request for one session, with the client's offset if the client has reconnected. */
+/**
+ * A request to take over one session, identified by its private ID. `offset` is the last packet that the client
+ * received, or empty if the client hasn't reconnected.
+ */
 export type SessionClaim = readonly [pid: string, offset: string]
 
 interface ClaimRequest {
   readonly claims: readonly SessionClaim[]
   /**
-   * The holding server must have added the packets up to these positions. The claiming server adds those after the
-   * holder's own.
+   * The latest sequence number that the requesting server knows for each sender. The server that holds the sessions
+   * must add all packets up to these before it responds. The requesting server then adds any packets that the holder
+   * hadn't seen.
    */
   readonly positions: readonly SenderPosition[]
 }
 
 /**
- * A change that happened while sessions were being transferred here. The list is linked, so an entry can be garbage
- * collected once all fetches that started before it have finished.
+ * A packet, room change or gap that must be applied to incoming sessions once they arrive. Changes form a linked list,
+ * so each can be garbage collected once all fetches that started before it have finished.
  */
 interface PendingChange {
   readonly applyTo?: (session: ClientSession) => void
   next?: PendingChange
 }
 
-/** How long the server that holds a session waits for packets that another server has already received. */
+/** How long the server that holds a session waits for in-flight packets that another server has already received. */
 const catchUpTimeoutMs = recoveryTimeoutMs - 1_000
 const pollIntervalMs = 5
 /** How long a packet without a sequence number may still be in flight to one server after it has reached another. */
 const unsequencedWindowMs = 30_000
 
-/** Moves sessions from one server to another, so that each packet is added to a session by exactly one of them. */
+/**
+ * Moves sessions from one server to another, ensuring that each packet is added to a session by exactly one of the two
+ * servers.
+ */
 export class SessionTransfers {
   readonly #clock: Clock
   readonly #channel: RecoveryChannel
@@ -80,16 +87,18 @@ export class SessionTransfers {
   }
 
   /**
-   * Records a packet from a 1.1.0 server with recovery disabled. It has no sequence number, so two servers can't agree
-   * on which of them adds it to a session.
+   * Records that a packet without a sequence number arrived, from a release 1.1.0 server with recovery disabled. This
+   * suspends session transfers for a while, because two servers can't agree on which of them adds such a packet to a
+   * session.
    */
   recordUnsequencedPacket(): void {
     this.#lastUnsequencedAt = this.#clock.now()
   }
 
   /**
-   * Fetches sessions from the server that holds them, and adds them to the table. Callers from the same lookup share
-   * one request, so each packet is sent once for all of their clients. Resolves to whether any session arrived.
+   * Fetches sessions from the server that holds them, and adds them to the local session table. Calls in the same tick
+   * share one request, so a packet needed by several clients is only sent once. Resolves to whether any session
+   * arrived.
    */
   fetch(holder: string, wanted: readonly SessionClaim[], lookup: LookupResult): Promise<boolean> {
     let batch = this.#pendingClaimsByHolder.get(holder)
@@ -125,8 +134,8 @@ export class SessionTransfers {
   }
 
   /**
-   * Waits until the given sessions have received all packets up to `positions`. Discards any session that doesn't catch
-   * up in time.
+   * Waits until the given sessions contain each sender's packets up to the sequence numbers in `positions`. Discards
+   * any session that doesn't catch up in time.
    */
   async catchUp(pids: readonly string[], positions: readonly SenderPosition[]): Promise<void> {
     const start = this.#clock.now()
@@ -151,7 +160,8 @@ export class SessionTransfers {
   reclaim([pid, offset]: SessionClaim): ClientSession | undefined {
     const session = this.#sessions.byPid(pid)
     if (session === undefined) return undefined
-    // A client often notices a broken connection long before the server does.
+    // Close the old socket if it still looks connected. A client often notices a broken connection long before the
+    // server does.
     if (session.state === 'connected' && offset !== '') this.#disconnect(session)
     if (this.#sessions.bySid(session.sid) !== session || (offset === '' && session.state !== 'away')) return undefined
     if (session.state === 'away' && (offset === '' || session.acknowledge(offset))) return session
@@ -182,13 +192,14 @@ export class SessionTransfers {
   }
 
   /**
-   * Returns, for each sender, the sequence number of the last packet that the session's next server doesn't need to
-   * add.
+   * Returns, for each sender, the last sequence number that has already been handled for a session. The server that
+   * takes over the session only adds later packets.
    */
   #getHandledSequences(session: ClientSession, senders: readonly string[]): [uid: string, number: number][] {
     const handled = new Map(senders.map((uid) => [uid, this.#sequences.lastSequence(uid)]))
-    // After a fast deploy, the session can contain packets from a sender that neither server knows. Without this entry,
-    // they would look like a gap when a later server learns of that sender.
+    // Keep the entries from the session's earlier servers. After a fast rolling deploy, it can contain packets from a
+    // sender that neither current server knows, and those would look like a gap once a later server learns of that
+    // sender.
     for (const [uid, number] of session.handledSequences ?? []) {
       if (number > this.#sequences.lastSequence(uid)) handled.set(uid, number)
     }

@@ -29,13 +29,16 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
  * input.
  */
 export class Caller {
-  /** Counts the pending calls. It also identifies this caller as the owner of those calls. */
+  /**
+   * Counts and limits the calls in flight. The RPC client also uses this object to recognize which calls belong to this
+   * `Caller`.
+   */
   readonly limit: PendingLimit
   /** While the dispatcher is `stopping`, only running handlers may make calls. */
   state: 'open' | 'stopping' | 'stopped' = 'open'
   /**
-   * Whether the peer's shutdown waits for this caller's calls. If so, new calls that would delay the shutdown are
-   * rejected.
+   * Whether the peer's shutdown waits for the calls made through this `Caller`. If so, new calls that would delay the
+   * shutdown are rejected.
    */
   isAwaitedOnShutdown = false
   readonly #router: MessageRouter
@@ -77,7 +80,8 @@ export class Caller {
   }
 
   /**
-   * @param endedBy pass `silence` to end the stream as soon as its worker is declared dead; see
+   * Starts a streaming call, and returns an iterator over its values.
+   * @param endedBy pass `'silence'` to end the stream as soon as its worker is declared dead; see
    *   {@link ResultSink.endsWhenDeclaredDead}
    */
   stream<T>(name: string, input: unknown, options: CallOptions | undefined, endedBy?: 'silence'): ValueStream<T> {
@@ -272,7 +276,10 @@ function getRouting({ select, target, tags, keyString, probe }: CallSettings): R
   return { policy: typeof policy === 'function' ? bindToAsyncContext(policy) : policy, target, tags, probe }
 }
 
-/** Binds a selector to its caller's async context. A retry would otherwise run it in another request's context. */
+/**
+ * Binds a custom `select` function to the current async context. Otherwise, a retry would run the function in the
+ * context of an unrelated request.
+ */
 function bindToAsyncContext(selector: Selector): Selector {
   const context = new AsyncResource('telepathine:select')
   return (workers) => context.runInAsyncScope(selector, undefined, workers)

@@ -54,7 +54,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
     await this.return()
   }
 
-  /** Uses `call` to make one call to each peer. */
+  /** Starts one call to each peer, using the `call` function. */
   start(peers: readonly string[], call: (peer: string, sink: ResultSink) => CancellableCall): void {
     const remaining = new Set(peers)
     const markDone = (peer: string): void => {

@@ -21,8 +21,8 @@ export interface ResultSink {
   done(value: unknown): void
   failed(error: TelepathineError): void
   /**
-   * Receives one value of a stream. `cost` is the flow control credit that it uses until {@link RPCClient.consumed} is
-   * called.
+   * Receives one value of a stream. The value holds `cost` bytes of flow control credit until
+   * {@link RPCClient.returnStreamCredit} is called.
    */
   chunk?(value: unknown, cost: number): void
 }
@@ -39,9 +39,11 @@ export type WorkerSession = PeerSession<OutgoingCall>
 
 /** Keeps the calls for one routing key in order; see `sticky-queues.ts`. */
 export interface OrderedCallQueue {
-  /** Called when an attempt has failed. Holds back this call and all later ones until the next round. */
+  /**
+   * Called when an attempt has failed. Holds back this call and all later ones until the queue sends its next batch.
+   */
   requeue(call: OutgoingCall, failure: AttemptFailure): void
-  /** Called when a call's input is no longer being sent. */
+  /** Called when the upload of a call's large input has finished or been abandoned. */
   uploaded(call: OutgoingCall): void
   /** Removes a call that has settled. */
   remove(call: OutgoingCall): void
@@ -57,7 +59,10 @@ export interface CallSpec {
   /** `startedAt` and `dueAt` (the deadline) are on the peer's monotonic clock. */
   readonly startedAt: number
   readonly dueAt: number
-  /** True for a push without an explicit timeout, for which the worker sets a new deadline when the handler starts. */
+  /**
+   * True for a push without an explicit timeout. The deadline then only limits the time until the handler starts, at
+   * which point the worker sets a new one.
+   */
   readonly isDeadlineForAdmissionOnly: boolean
   readonly idempotent: boolean
   readonly routing: Routing
@@ -79,8 +84,9 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   /** The number of stream chunks received. */
   chunksReceived = 0
   /**
-   * Whether the next output is the expected one (`next`), duplicates a chunk (`repeated`) or follows a gap (`behind`).
-   * It stays `behind` until the gap is filled.
+   * How the next output message relates to those already received: it is the expected one (`next`), a duplicate of an
+   * earlier chunk (`repeated`), or it follows lost output (`behind`). The value stays `behind` until the lost output
+   * has been resent.
    */
   outputOrder: 'next' | 'repeated' | 'behind' = 'next'
   busyRetries = 0
@@ -98,7 +104,10 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   /** A large input that is sent in fragments, or undefined if the call message contains the input. */
   readonly input: Uint8Array | undefined
   triedPeers: Set<string> | undefined
-  /** Reassembles a large output. `outputKind` is undefined if the output is a duplicate, which is discarded. */
+  /**
+   * Reassembles a large output from its fragments. `outputKind` is the output's message kind, or undefined if the
+   * output is a duplicate and will be discarded.
+   */
   outputReceiver: FragmentReceiver | undefined
   outputKind: number | undefined = MessageKind.result
   outputForm = 0
@@ -117,8 +126,8 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   /** Cancels the delay before the next attempt, or the wait for probe responses. */
   cancelDelay: (() => void) | undefined
   /**
-   * Earlier attempts on unresponsive workers, whose responses are still accepted. Each one replaces this call in that
-   * worker's session, and has this call as its `original`.
+   * Earlier attempts whose workers are unresponsive but may still respond. Each attempt is represented by a separate
+   * `OutgoingCall`, which is registered in that worker's session and whose `original` points to this call.
    */
   earlierAttempts: Set<OutgoingCall> | undefined
   original: OutgoingCall | undefined

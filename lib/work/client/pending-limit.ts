@@ -12,8 +12,9 @@ interface QueuedCall {
 }
 
 /**
- * Limits the number of calls that a dispatcher has in flight. Calls with the `wait` option wait for capacity in a FIFO
- * queue, whose size has the same limit. A queued call doesn't have a serial or an encoded input yet.
+ * Limits the number of calls that a dispatcher has in flight to `maxPending`. Calls with the `wait` option wait for
+ * capacity in a FIFO queue, which also holds at most `maxPending` calls. A queued call doesn't have a serial number or
+ * an encoded input yet.
  *
  * This limit applies on the caller's side. The worker admits or rejects calls in `server/admission.ts`.
  */
@@ -55,7 +56,8 @@ export class PendingLimit {
     if (this.pending < this.#maxPending && this.#queue.size === 0) return start(timeoutMs)
     if (this.#queue.size >= this.#maxPending) return fail(this.#reportOverload(`${this.#queue.size} calls waiting`))
     const dueAt = this.#clock.now() + timeoutMs
-    // Bind the current async context. Otherwise, the call would be nested in the handler whose call freed the capacity.
+    // Bind `start` to the current async context. Otherwise, it would run in the context of whichever call freed the
+    // capacity, and the new call would inherit the wrong parent handler.
     const startHere = AsyncResource.bind(start)
     const leave = (): void => {
       this.#queue.delete(call)

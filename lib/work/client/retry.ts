@@ -18,9 +18,12 @@ export interface AttemptHistory {
   readonly hasOutput: boolean
   /** The number of retries on another worker because a worker was busy. */
   busyRetries: number
-  /** The number of retries on another worker because a worker was leaving, or was lost before the call was sent. */
+  /**
+   * The number of retries on another worker because a worker was withdrawing the service, no longer served it, or was
+   * lost before the call was sent.
+   */
   reroutes: number
-  /** The number of attempts that were lost. */
+  /** The number of attempts that ended because the worker was lost or had no record of the call. */
   lostAttempts: number
 }
 
@@ -57,7 +60,8 @@ export function decideRetry(failure: AttemptFailure, history: AttemptHistory, bu
 }
 
 /**
- * Whether the worker is full or unreachable. In both cases, it is still a cluster member and keeps its routing keys.
+ * Whether an attempt failed because the worker is at capacity or unreachable. In both cases, the worker is still a
+ * cluster member, so its routing keys don't move to another worker.
  */
 export function isUnavailable(failure: AttemptFailure): boolean {
   return failure.kind === 'unsent' || (failure.kind === 'refused' && failure.why === RejectionReason.busy)
@@ -71,7 +75,10 @@ export function backoffMs(lostAttempts: number, random: Random): number {
   return random.unit() * backoffBaseMs * 2 ** (lostAttempts - 1)
 }
 
-/** The number of tokens that each call adds to the bucket, which limits the long-term average of retries per call. */
+/**
+ * The number of tokens that each call adds to the retry budget's token bucket. A retry costs one token, so this is the
+ * long-term limit on retries per call.
+ */
 const tokensPerCall = 0.2
 const maxTokens = 100
 const initialTokens = 20

@@ -75,14 +75,15 @@ export class StickyQueue implements OrderedCallQueue {
    * small call first.
    */
   #uploadingCall: OutgoingCall | undefined
-  /** Cancels the wait for the next round. Undefined if no round is scheduled. */
+  /** Cancels the scheduled sending of the next round (batch) of calls. Undefined if no round is scheduled. */
   #cancelWait: (() => void) | undefined
   /**
-   * `#sent` counts the calls sent since the last round started, and `#requeued` counts how many of them were requeued.
+   * `#sentInRound` is the number of calls sent since the last round (batch) started, and `#requeuedInRound` is how many
+   * of those failed and were requeued.
    */
   #sentInRound = 0
   #requeuedInRound = 0
-  /** Maximum number of calls per round. */
+  /** The maximum number of calls to send in one round (batch). */
   #windowSize = Infinity
   /** The number of consecutive rounds in which every call was requeued. */
   #failedRounds = 0
@@ -156,8 +157,8 @@ export class StickyQueue implements OrderedCallQueue {
   }
 
   /**
-   * Waits until the end of this event loop iteration, because more rejections in the same frame may make a probe
-   * unnecessary.
+   * Schedules the next round of calls. This first waits for the end of the current event loop iteration, because the
+   * frame being read may contain more rejections, which can make it unnecessary to probe the worker.
    */
   #scheduleNextRound(): void {
     if (!this.#isHolding) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
@@ -191,12 +192,14 @@ export class StickyQueue implements OrderedCallQueue {
     let admittedSequence = this.#executedSequence
     for (const { isHeld, sequence } of this.#calls) if (!isHeld) admittedSequence = Math.max(admittedSequence, sequence)
     let frameBytes = frameHeadBytes
-    // `#cancelWait` is still set, so any calls made during this loop are appended and handled at the end of it.
+    // `#cancelWait` is still set, so a call that is made during this loop isn't sent immediately. It is appended to
+    // `#calls`, where the loop reaches it.
     for (const call of this.#calls) {
       if (!call.isHeld) continue
       if (this.#sentInRound >= this.#windowSize || this.#uploadingCall !== undefined) break
       const endpoint = this.#deps.chooser.choose(call)
-      // By marking a call idempotent, the caller has allowed a retry after a lost attempt.
+      // A call fails instead of being resent if a later call may have been admitted on the same worker. The exception
+      // is a retry after a lost attempt, which the caller has allowed by marking the call idempotent.
       const isOvertaken =
         call.sequence < admittedSequence && call.lostAttempts === 0 && endpoint?.peer === call.endpoint?.peer
       if (endpoint === undefined || isOvertaken) {
@@ -212,7 +215,10 @@ export class StickyQueue implements OrderedCallQueue {
     if (this.#sentInRound > 0 && this.#calls.size > 0) this.#scheduleNextRound()
   }
 
-  /** Sets the window to the number of calls admitted in the last round, or doubles it if all were admitted. */
+  /**
+   * Sets the window size to the number of calls that the worker admitted in the last round, or doubles it if the worker
+   * admitted all of them.
+   */
   #adaptWindow(): void {
     const admitted = this.#sentInRound - this.#requeuedInRound
     this.#windowSize = this.#requeuedInRound > 0 ? Math.max(1, admitted) : this.#windowSize * 2

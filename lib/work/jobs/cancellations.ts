@@ -8,7 +8,10 @@ import type { JobStorage } from './job-storage.js'
 import type { JobSettlement } from './settlement.js'
 import type { RunningJobLookup } from './running-job-lookup.js'
 
-/** Initial and maximum backoff for polling the peers about whether a cancelled job's handler is still running. */
+/**
+ * The initial and maximum interval for polling other peers to find out whether a canceled job's handler is still
+ * running.
+ */
 const initialPollMs = 10
 const maxPollMs = 1_000
 const discardedMessage = 'the job was discarded'
@@ -44,14 +47,15 @@ export class Cancellations {
     const bytes = await control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
     if (bytes === undefined) return this.discard(token)
     this.#dropInput(bytes)
-    // Notify the worker directly, because on release 1.1.0 its engine doesn't report cancellations.
+    // Also notify the worker directly, because a worker on release 1.1.0 isn't told about cancellations by its queue
+    // engine.
     await lookup.queryHolder({ token, want: 'cancel', isStored: true }).catch(() => undefined)
     return true
   }
 
   /**
-   * Cancels a job if this peer holds it, and stores the outcome unless the requester already has (`isStored`). Resolves
-   * to whether the job was canceled.
+   * Cancels a job if it is running on this peer or waiting for a slot here. Also stores the cancellation outcome,
+   * unless `isStored` says that the requesting peer has already done so. Resolves to whether the job was canceled.
    */
   async cancelLocal(token: string, isStored: boolean): Promise<boolean> {
     const {
@@ -62,12 +66,14 @@ export class Cancellations {
     const delivery = consumers.findDelivery(token)
     if (delivery === undefined) return false
     if (engine.control === undefined) {
-      // Abort the handler first, so that its own outcome isn't stored in the meantime.
+      // Abort the handler first. Otherwise, it could finish and store its own outcome while the cancellation is being
+      // stored.
       consumers.cancel(delivery)
       await settlement.settleCancelled(delivery, decodeJob(delivery.bytes))
       return true
     }
-    // Check this peer's queue, because the requester may use a different queue, where the same key has the same token.
+    // Check that the cancellation is stored in this peer's own queue. The requesting peer may use a different queue,
+    // where another job with the same key has the same token.
     const stored = isStored
       ? engine.outcome(token)
       : engine.control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))

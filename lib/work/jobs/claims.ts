@@ -5,13 +5,17 @@ import type { RunningJobLookup } from './running-job-lookup.js'
 
 /** How long peers have to respond to a query, and the maximum delay before they are queried again. */
 const queryTimeoutMs = 2_000
-/** Delay before checking again whether this peer still holds the job, or has discovered other peers. */
+/**
+ * The delay before retrying a claim that failed because this peer still holds the job, or hasn't discovered any other
+ * peers yet.
+ */
 const recheckDelayMs = 50
 /** If a peer with seeds hasn't discovered any other peer after this long, it assumes that it is alone. */
 const discoveryTimeoutMs = 5_000
 
 /**
- * Tracks the jobs that this peer holds, and its claims on deliveries that may be duplicates.
+ * Tracks the jobs that this peer holds (that are running here or waiting for a slot), and its claims on deliveries that
+ * may be duplicates.
  *
  * A delivery may be a duplicate if the engine lost contact with an earlier consumer, which could still be running the
  * job. A peer may start such a job only if no live peer holds it. It records its claim before querying the others, so
@@ -21,9 +25,15 @@ export class JobClaims {
   readonly #port: PeerPort
   readonly #store: JobStorage
   readonly #lookups: ReadonlySet<RunningJobLookup>
-  /** The tokens of jobs that are running here or waiting for a slot. The services' concurrency limits its size. */
+  /**
+   * The tokens of jobs that are running on this peer or waiting for a slot. The set is bounded by the services'
+   * `concurrency` options.
+   */
   readonly #heldTokens = new Set<string>()
-  /** Claimed deliveries that may be duplicates, by token. The services' concurrency limits its size. */
+  /**
+   * The possible duplicate deliveries that this peer has claimed, by token. The map is bounded by the services'
+   * `concurrency` options.
+   */
   readonly #claimedDeliveries = new Map<string, Delivery>()
   readonly #startedAt: number
 
@@ -69,7 +79,8 @@ export class JobClaims {
         this.#claimedDeliveries.set(token, delivery)
         const isHeld = await this.#isHeldElsewhere(token)
         if (isHeld === false) {
-          // Read the outcome after the peers have responded, because a peer stores it before releasing the job.
+          // Read the outcome only after the peers have responded. A peer stores a job's outcome before it releases the
+          // job, so a job that has just finished can't be missed.
           const outcome = await this.#store.withRetry(() => engine.outcome(token))
           if (outcome === undefined) {
             return (await this.#store.withRetry(() => engine.isCurrent(delivery))) ? 'free' : 'over'
@@ -97,8 +108,8 @@ export class JobClaims {
   }
 
   /**
-   * Resolves to undefined if this peer has just started and hasn't discovered any others yet, because every job would
-   * appear to be free.
+   * Resolves to whether another peer holds a job. Resolves to undefined if this peer has just started and hasn't
+   * discovered any others yet, because every job would then appear to be free.
    */
   async #isHeldElsewhere(token: string): Promise<boolean | undefined> {
     const [lookup] = this.#lookups

@@ -35,7 +35,7 @@ export class DeadLetterCleanup {
       before === undefined || (decodeJob(bytes)?.enqueuedAt ?? Infinity) < before
     let [count, read] = [0, 0]
     const { lists } = this.#engine
-    // Discard the newest first, so that jobs that keep failing can't prolong the operation.
+    // Discard the newest dead letters first, so that those added in the meantime can't prolong the operation.
     const batches = lists === undefined ? this.#readBrokerBatches(name) : this.#readPages(lists, name, !isDryRun)
     try {
       for await (const letters of batches) {
@@ -61,7 +61,8 @@ export class DeadLetterCleanup {
       yield jobs
       if (next === undefined) return
       from = next
-      // A directory queue responds immediately, so reading many pages in a row would block the event loop.
+      // Yield to the event loop. A directory queue responds without asynchronous I/O, so reading many pages in a row
+      // would block it.
       if (this.#clock.simulated === undefined) await sleep(createRefTimers(this.#clock), 0)
     }
   }

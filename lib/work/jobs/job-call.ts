@@ -17,13 +17,13 @@ export class JobCall implements Call, HandlerContext {
   /** The last emitted value, which becomes the result if the handler returns `undefined`. */
   lastChunk: unknown
   /**
-   * `unparking` means that the job has a slot and is waiting for the engine to allow it to start. `ended` covers every
-   * ending other than success.
+   * `unparking` means that the job has a slot and is waiting for the engine's permission to start. `ended` means that
+   * the attempt is over and didn't succeed.
    */
   phase: 'unparking' | 'running' | 'succeeded' | 'ended' = 'running'
   /**
-   * Set if the job was interrupted. `given back` means that it is requeued, so its outcome here is ignored. A
-   * `cancelled` job isn't retried.
+   * Why the job was interrupted, if it was. `'given back'` means that the job is being requeued, so this attempt's
+   * outcome is ignored. `'cancelled'` means that it won't be retried.
    */
   interruption: 'given back' | 'cancelled' | undefined
   /** Resolves when the handler has finished and the outcome is stored. */
@@ -65,7 +65,8 @@ export class JobCall implements Call, HandlerContext {
       return Promise.resolve()
     }
     const rejected = Promise.reject(this.signal.reason as Error)
-    // Handlers often report progress without awaiting it, and an unhandled rejection would crash the shutdown.
+    // Mark the rejection as handled. Handlers often call `emit` without awaiting it, and an unhandled rejection would
+    // crash the process during shutdown.
     rejected.catch(() => undefined)
     return rejected
   }

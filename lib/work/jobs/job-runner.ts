@@ -35,9 +35,10 @@ export class JobRunner {
   }
 
   /**
-   * Runs the handler. Resolves to a function that settles the job, which the caller skips if the job was requeued.
+   * Runs the handler. Resolves to a function that settles the job, which must not be called if the job has been
+   * requeued.
    *
-   * @param parking for a parked job, resolves once the engine has recorded it as parked
+   * @param parking for a job that was parked (marked as not yet started), resolves once the engine has stored that mark
    */
   async run(service: LocalService, call: JobCall, parking: Promise<void> | undefined): Promise<() => Promise<void>> {
     const { store, settlement } = this.#deps
@@ -132,8 +133,9 @@ export class JobRunner {
   }
 
   /**
-   * Emits the values from a source until the source or the attempt ends. It yields to the event loop periodically,
-   * because an infinite source would otherwise prevent its own timeout from firing.
+   * Emits each value from the iterator or stream that a handler returned, until it is exhausted or the attempt ends.
+   * Yields to the event loop periodically, because an endless iterator would otherwise prevent the job's timeout from
+   * firing.
    */
   #emitAll(call: JobCall, source: ValueSource): Promise<unknown> {
     const { port, runner } = this.#deps
@@ -145,7 +147,10 @@ export class JobRunner {
     return emitSource({ signal: call.signal, emit }, source, port.clock)
   }
 
-  /** Resolves to whether a parked job may start. If it may not, the engine has ended the delivery. */
+  /**
+   * Asks the engine for permission to start a job that was parked (marked as not yet started) or quarantined. Resolves
+   * to false if the engine has already taken the job back from this worker.
+   */
   async #unpark(call: JobCall, parked: Promise<void> | undefined): Promise<boolean> {
     const { store } = this.#deps
     call.phase = 'unparking'
@@ -162,7 +167,7 @@ export function isExpired({ expiresAt }: JobRecord, clock: Clock): boolean {
   return expiresAt <= clock.wall()
 }
 
-/** Returns undefined if the input can't be decoded because a newer release encoded it. */
+/** Decodes a job's input. Returns undefined if it can't be decoded because a newer release encoded it. */
 function readInput(input: StoredValue, blob: Uint8Array | undefined): { readonly value: unknown } | undefined {
   try {
     return { value: decodeStoredValue(input, blob) }

@@ -105,7 +105,7 @@ export class JobStorage {
     return { form, bytes: new Uint8Array(0), blob }
   }
 
-  /** Encodes an input like {@link JobStorage.put}, but leaves it to the caller to store the blob. */
+  /** Encodes an input like {@link JobStorage.storeValue}, but leaves it to the caller to store the blob. */
   prepareInput(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
     const form = getPayloadForm(value)
     const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))

@@ -13,11 +13,11 @@ import { encodeErrorRecord, type ErrorRecord, readErrorRecord } from '../wire/er
 
 const formatVersion = 1
 /**
- * The format version for jobs with predecessors. Workers on release 1.0.0 must not be able to read them, because they
- * would start them too early.
+ * The format version for jobs that depend on other jobs (the `after` option). Workers on release 1.0.0 must not be able
+ * to read such jobs, because they would start them too early.
  */
 const versionWithPredecessors = 2
-/** The index of a job's first predecessor in its list of fields. */
+/** The index in a job record's list of fields at which the tokens of its predecessors (the `after` option) start. */
 const firstPredecessorIndex = 12
 /** Maximum size of an encoded job record, in bytes. */
 const maxRecordBytes = 1 << 20
@@ -81,8 +81,8 @@ export interface JobFailure {
   readonly code: ErrorCode
   readonly message: string
   /**
-   * The error that the handler threw. For `ERR_DENIED`, this is that error's cause, and for `ERR_VALUE`, it is the
-   * validation error.
+   * The error that the handler threw. If `code` is `ERR_DENIED`, this is the `cause` of the thrown error instead. If
+   * `code` is `ERR_VALUE`, it is the input validation error.
    */
   readonly record: ErrorRecord | undefined
 }
@@ -105,7 +105,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
   return toOwnedBytes(encodeFields(fields, maxRecordBytes))
 }
 
-/** Returns undefined if the bytes are malformed or were written by a newer release. */
+/** Decodes a job record. Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeJob(stored: Uint8Array): JobRecord | undefined {
   const fields = decodeRecordFields(stored, versionWithPredecessors)
   const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob, timeout] = fields
@@ -134,7 +134,7 @@ export function encodeOutcome(outcome: JobOutcome): Uint8Array {
   return record === undefined ? encode(undefined) : encodeErrorRecord(record, encode)
 }
 
-/** Returns undefined if the bytes are malformed or were written by a newer release. */
+/** Decodes a job outcome. Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
   const [, isDone, peer, attempt, ...rest] = decodeRecordFields(stored)
   if (typeof peer !== 'string' || !isCount(attempt)) return undefined
@@ -149,15 +149,16 @@ export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
 
 /** Decodes an input or result. If the value is stored as a blob, pass the blob's bytes as `blob`. */
 export function decodeStoredValue({ form, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
-  // Copy raw bytes, because user code may read the value's entire `buffer`, which must not be the record's buffer.
+  // Copy a raw binary value. User code may read its entire underlying `buffer`, which would otherwise expose the rest
+  // of the record.
   const source = blob ?? (form === PayloadForm.encoded ? bytes : Buffer.from(bytes))
   return decodePayload(source, form, 0, source.length)
 }
 
 /** Creates the error that users receive for a failed job. */
 export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
-  // A discarded job was a dead letter, so it has run. A denied job is considered executed only if it had an earlier
-  // attempt.
+  // `ERR_ABORTED` is included because a discarded job was a dead letter, and so has run. A denied job is considered
+  // executed only if it had an earlier attempt.
   const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
   return new CallError(code, message, {
     peer,

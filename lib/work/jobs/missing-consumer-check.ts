@@ -10,14 +10,15 @@ import { confirmDelayMs } from './unreachable-worker-check.js'
 type ConsumptionStatus = 'consumed' | 'waiting' | 'unknown'
 
 /**
- * Warns once per name if this peer enqueues a job that it serves without `durable: true`, and nothing consumes the job.
- * The check is delayed, because a worker may be about to join, or may share only the queue with this peer.
+ * Detects a forgotten `durable: true`. It warns, once per job name, if this peer enqueues a job that nothing consumes,
+ * and serves the same name without that option. The check is delayed, because a worker may be about to join the
+ * cluster, or may use the queue without being a cluster member.
  */
 export class MissingConsumerCheck {
   readonly #port: PeerPort
   readonly #registry: ServiceRegistry
   readonly #engine: Engine
-  /** The scheduled check for each job name, which follows the job that is due first. */
+  /** The scheduled check for each job name. It looks at whichever job with that name is due first. */
   readonly #pendingChecks = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
   /** Job names that have already caused a warning, or that have a worker outside the cluster. */
   readonly #decidedNames = new Set<string>()
@@ -43,7 +44,10 @@ export class MissingConsumerCheck {
     this.#pendingChecks.set(name, { token, dueAt, cancel })
   }
 
-  /** Cancels the pending checks. Running them early would delay shutdown and leave workers no time to claim the job. */
+  /**
+   * Cancels the pending checks. They aren't run early, because that would delay shutdown and leave workers no time to
+   * claim the jobs.
+   */
   cancel(): void {
     for (const { cancel } of this.#pendingChecks.values()) cancel()
     this.#pendingChecks.clear()

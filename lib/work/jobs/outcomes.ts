@@ -14,7 +14,10 @@ export class JobOutcomes {
   readonly #clock: Clock
   readonly #store: JobStorage
   readonly #cancellations: Cancellations
-  /** Maps the reject function of each pending wait to the owner of that wait. */
+  /**
+   * The pending {@link JobOutcomes.wait} calls. Maps each call's `reject` function to the `owner` that was passed to
+   * it.
+   */
   readonly #waits = new Map<(why: Error) => void, object>()
 
   constructor(clock: Clock, store: JobStorage, cancellations: Cancellations) {
@@ -59,7 +62,7 @@ export class JobOutcomes {
     this.#waits.set(reject, owner)
     try {
       const watching = engine.watch(token, onNotified)
-      // The wait may end before the watch has been set up.
+      // This method may finish before the engine has set up the watch, so remove the watch once it exists.
       unwatch = () =>
         void watching.then(
           (end) => end(),
@@ -100,7 +103,10 @@ export class JobOutcomes {
   }
 }
 
-/** Rethrows the error from a failed wait with `maybeExecuted` set, because the job may have run anyway. */
+/**
+ * Rethrows an error that occurred while waiting for an outcome, with `maybeExecuted` set because the job may have run
+ * anyway.
+ */
 function maybeExecuted(error: unknown): never {
   if (!(error instanceof TelepathineError)) throw error
   throw new CallError(error.code, error.message, { maybeExecuted: true, cause: error.cause })

@@ -38,7 +38,7 @@ export function buildOverview(
 function needsWorker({ waiting, delayed, running = 0 }: QueueInfo): boolean {
   // JetStream reports a job as running from its first delivery onward, even if it is back in the queue and overdue.
   if (delayed === undefined) return waiting + running > 0
-  // A running job proves that there is a worker, which shares the queue but isn't in this cluster.
+  // If a job is running, there must be a worker, even if it only shares the queue and isn't in this cluster.
   return waiting > 0 && running === 0
 }
 

@@ -26,8 +26,8 @@ export class JobProducer {
   readonly #health: QueueHealth
   readonly #missingConsumerCheck: MissingConsumerCheck
   /**
-   * For each `dedupe` ID with a blob upload in flight, a promise that resolves once the latest job with that ID has
-   * been sent to the engine.
+   * Has an entry for each `dedupe` ID whose large input is being uploaded as a blob. The promise resolves once the
+   * latest job with that ID has been sent to the engine.
    */
   readonly #uploadsByDedupeId = new Map<string, Promise<unknown>>()
 
@@ -79,8 +79,8 @@ export class JobProducer {
   }
 
   /**
-   * Waits for the blob uploads of earlier jobs with the same ID, because an older input could otherwise replace a newer
-   * one.
+   * Adds a job that has a `dedupe` ID. First waits for the blob uploads of earlier jobs with the same ID, because an
+   * older input could otherwise replace a newer one.
    */
   #addDeduped(
     id: string,
@@ -103,8 +103,8 @@ export class JobProducer {
   }
 
   /**
-   * Sends the SQL statement without awaiting anything first, so that it precedes a commit that the caller sends without
-   * waiting.
+   * Adds a job within the user's database transaction. Nothing is awaited before the SQL statement is sent, so it
+   * precedes the `COMMIT` even if the user doesn't await `enqueue`.
    */
   async #addInTransaction(
     client: DatabaseClient,

@@ -3,14 +3,14 @@ import type { Delivery } from '../../queue/engine.js'
 import { QuarantineSlot } from '../../queue/quarantine.js'
 
 /**
- * One queue per process. The clock identifies the process, because its peers share a clock and each simulated process
- * has its own.
+ * Holds one `QuarantineQueue` per process. The clock serves as the process's identity, because all peers in a process
+ * share one clock, and each simulated process has its own.
  */
 const queuesByClock = new WeakMap<Clock, QuarantineQueue>()
 
 /**
- * Ensures that a process starts quarantined jobs one at a time. Each engine delivers only one at a time, but a process
- * may have several queues open, and a delivered job may start late.
+ * Ensures that a process starts quarantined jobs (those suspected of crashing their workers) one at a time. Each engine
+ * delivers only one at a time, but a process may have several queues open, and a delivered job may start late.
  */
 export class QuarantineQueue {
   readonly #slot: QuarantineSlot<Delivery>

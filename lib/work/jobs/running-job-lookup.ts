@@ -9,8 +9,8 @@ export const jobLookupService = '\0holders'
 const queryTimeoutMs = 2_000
 
 /**
- * Asks a worker for a page of its running jobs for a service, starting after the token `after`. Release 1.1.0 ignores
- * `details`.
+ * Asks a worker for a page of its running jobs with the name `service`, starting after the token `after`. Release 1.1.0
+ * ignores `details`.
  */
 export interface RunningJobsQuery {
   readonly want: 'running'
@@ -36,7 +36,7 @@ export interface JobQueryResponse {
   readonly running?: readonly JobInfo[]
 }
 
-/** The part of a dispatcher's caller that is used to send queries. */
+/** The subset of `Caller` that is needed to send queries. */
 interface GatherCaller {
   gather<T>(name: string, input: unknown, options: GatherOptions): Gathered<T>
 }

@@ -25,7 +25,7 @@ import type { FailedJob } from '../../peer/types.js'
 
 const log = createDebug('telepathine:work')
 
-/** The delay for a job that is requeued without having started. */
+/** How long a job that is requeued without having started waits before it is delivered again. */
 const unstartedRequeueDelayMs = 500
 
 /**
@@ -124,7 +124,8 @@ export class JobSettlement {
     const error = new Error(`${what}: ${toErrorRecord(cause).message}`, { cause })
     const failure = this.#createHandlerFailure(delivery, error)
     try {
-      // Mark a successful job as finished, because a dead letter could be retried and would then run twice.
+      // If the handler succeeded, finish the job instead of making it a dead letter. A dead letter could be retried,
+      // and the job would then run twice.
       if (hasSucceeded) return await this.#finish(delivery, job, failure)
     } catch (finishError) {
       log('%s %s: %O', delivery.service, delivery.token, finishError)
@@ -142,7 +143,11 @@ export class JobSettlement {
     return this.#unreadableJobs.counts(this.#port.clock.now())
   }
 
-  /** @param token the token of the predecessor that failed */
+  /**
+   * Makes a job a dead letter because a job that it depends on has failed.
+   *
+   * @param token the token of the job that failed
+   */
   settlePredecessorFailed(delivery: Delivery, token: string): Promise<void> {
     const message = `the job ${token} failed, and this job depends on it`
     return this.#moveToDeadLetters(delivery, this.#createFailure(delivery, 'ERR_ABORTED', message))
@@ -153,7 +158,9 @@ export class JobSettlement {
     return this.#requeue(delivery, unstartedRequeueDelayMs, 'uncounted')
   }
 
-  /** Requeues a job without a delay. If the engine fails, the job is requeued when the engine closes. */
+  /**
+   * Requeues a job without a delay. An engine error is only logged, because closing the engine requeues the job anyway.
+   */
   async release(delivery: Delivery): Promise<void> {
     try {
       await this.#requeue(delivery, 0, 'uncounted')
@@ -169,7 +176,8 @@ export class JobSettlement {
   }
 
   async #moveToDeadLetters(delivery: Delivery, failure: JobFailure, thrown?: Error): Promise<void> {
-    // Read a large input first, because it is deleted if the dead letter is discarded.
+    // Read the input for the `dead` event before storing the dead letter. Afterward, someone could discard the dead
+    // letter, which deletes a large input.
     const isWanted = this.#port.announcer.isWanted('job', 'dead')
     const input = isWanted ? await this.#readInput(decodeJob(delivery.bytes)) : undefined
     await this.#store.withRetry(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
@@ -191,8 +199,8 @@ export class JobSettlement {
   }
 
   /**
-   * Decodes the input again, because the handler may have modified its copy. Errors are only logged, so that they don't
-   * prevent the job from being settled.
+   * Decodes a job's input again for a job event, because the handler may have modified its copy. Errors are only
+   * logged, so that they don't prevent the job from being settled.
    */
   async #readInput(job: JobRecord | undefined): Promise<unknown> {
     return job && this.#store.readValue(job.input).catch((error: unknown) => log('%O', error))
@@ -229,12 +237,15 @@ export class JobSettlement {
 }
 
 /**
- * How long an unreadable job is left for other workers. The delay starts at `initialUnreadableDelayMs` and doubles up
- * to `maxUnreadableDelayMs`.
+ * How long to delay a job that this release can't decode, so that another worker can claim it. The delay starts at
+ * `initialUnreadableDelayMs` and doubles up to `maxUnreadableDelayMs`.
  */
 const initialUnreadableDelayMs = 1_000
 const maxUnreadableDelayMs = 60_000
-/** If a job isn't redelivered within this time of becoming due, another worker is assumed to have claimed it. */
+/**
+ * If an unreadable job isn't redelivered to this peer within this time of becoming due, another worker is assumed to
+ * have claimed it.
+ */
 const assumeTakenAfterMs = 10_000
 const maxUnreadableJobs = 10_000
 

@@ -5,11 +5,14 @@ import type { Random } from '../../common/pure/random.js'
 /** The digits are in ASCII order, so that encoded timestamps sort chronologically. */
 const digits = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 const timeDigits = 8
-/** Makes the first digit `0`, because the CLI would mistake a token that starts with `-` for an option. */
+/**
+ * Added to a token's timestamp to make its first digit `0` instead of `-`. The CLI would mistake a token that starts
+ * with `-` for an option.
+ */
 const timeOffset = 64 ** (timeDigits - 1)
 /** Each token contains 96 random bits. */
 const randomBytes = 12
-/** A pool of random bytes for many tokens, because each request for randomness has a fixed overhead. */
+/** A pool of random bytes that lasts for many tokens, because each `randomFillSync` call has a fixed overhead. */
 const randomPool = Buffer.alloc(randomBytes * 256)
 let poolBytesLeft = 0
 let lastMs = -1

@@ -6,11 +6,14 @@ import type { JobClaims } from './claims.js'
 import type { JobConsumers } from './consumers.js'
 import type { JobStorage } from './job-storage.js'
 
-/** The time allowed for a job to get from the queue to its worker, and for a new worker to join the cluster. */
+/**
+ * How long to wait before confirming that a job has no worker. This gives the job time to get from the queue to its
+ * worker, and a new worker time to join the cluster.
+ */
 export const confirmDelayMs = 2_000
 /**
- * How long to wait for a lookup. This keeps a queue outage from blocking `progress()`, which otherwise doesn't need the
- * queue.
+ * The maximum time to wait for the queue to look up a job. This keeps a queue outage from blocking `progress()`, which
+ * otherwise doesn't need the queue.
  */
 const lookupTimeoutMs = 100
 
@@ -22,17 +25,21 @@ interface Deps {
 }
 
 /**
- * Warns once if the queue lists a job as running but no cluster member has it, so its progress can't be read. Every job
- * looks like that briefly as it starts and finishes, so one job at a time is checked again after a delay.
+ * Warns once if the queue lists a job as running but no cluster member has it, so its progress can't be read. This is
+ * briefly true of every job as it starts and finishes, so the warning is issued only if a second check after a delay
+ * confirms it. Only one job is checked at a time.
  */
 export class UnreachableWorkerCheck {
   readonly #deps: Deps
   #pendingCheck: { readonly job: FoundJob; readonly mayBeLocal: boolean; cancel(): void } | undefined
-  /** Rate limits the lookups, because each one reads the whole job and delays other queue operations. */
+  /**
+   * The earliest time for the next job lookup. Lookups are rate limited, because each one reads the whole job and
+   * delays other queue operations.
+   */
   #nextLookupAt = -Infinity
   /**
-   * A token chosen at random from those polled since the last lookup. Always choosing the first could skip the same
-   * jobs in every round.
+   * The token to look up next, chosen at random from those passed to {@link checkToken} since the last lookup. Always
+   * choosing the first one could mean that some jobs are never checked.
    */
   readonly #sampledToken = { token: '', polls: 0 }
   readonly #random: Random
@@ -78,8 +85,8 @@ export class UnreachableWorkerCheck {
   }
 
   /**
-   * Ends the pending check's delay. A peer that hasn't discovered any others needs no confirmation, so even a short
-   * script gets the warning at shutdown.
+   * Removes the pending check, and warns immediately if this peer knows no other peers and doesn't consume the job's
+   * name itself. That case needs no confirmation, so even a short script gets the warning at shutdown.
    */
   flush(): void {
     if (this.#pendingCheck === undefined) return
@@ -93,7 +100,8 @@ export class UnreachableWorkerCheck {
   async #confirm(job: FoundJob): Promise<void> {
     const { port, store, claims } = this.#deps
     if (this.#hasWarned || !port.hasJoined || (await claims.isHeldAnywhere(job.token))) return
-    // The queue is read last, because a worker stores the outcome before it releases the job.
+    // Read the queue only after asking the peers. A worker stores the outcome before it releases the job, so a job that
+    // has just finished no longer appears as running.
     const latest = await store.engine.find(job.token)
     if (this.#isActive && latest?.state === 'running' && latest.attempts === job.attempts) this.#warn(job)
   }

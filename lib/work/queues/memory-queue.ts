@@ -84,7 +84,8 @@ export class MemoryQueue extends Queue {
     if (parent !== undefined) return parent.forPeer(peer)
     const known = this.#children.get(peer)
     if (known !== undefined && !known.#isClosed) return known
-    // On the system clock, outcomes stored in simulated time would appear to have expired.
+    // Make the shared queue use the peer's clock. If it kept the system clock, outcomes that were stored in simulated
+    // time would appear to have expired.
     clock.delegate = peer.clock.simulated?.outside ?? peer.clock
     const child = new MemoryQueue(store, this, peer)
     this.#children.set(peer, child)
@@ -97,7 +98,10 @@ export class MemoryQueue extends Queue {
   }
 }
 
-/** A clock that forwards to a replaceable clock, because a queue is opened before its peers are known. */
+/**
+ * A clock that forwards to another clock, which can be replaced later. This is needed because a queue is opened before
+ * its peers, and their clocks, are known.
+ */
 class DelegatingClock implements Clock {
   delegate: Clock
 

@@ -5,7 +5,7 @@ import type { Queue } from '../../queue/queue.js'
 
 /** The interval between probes, which is also the time that each probe has to complete. */
 const probeIntervalMs = 5_000
-/** How long a problem remains active after a failure. */
+/** How long the queue is reported as failing after its last failure. */
 const problemDurationMs = 2.5 * probeIntervalMs
 /** A token that no job can have, so probes always look up a missing job. */
 const probeToken = 'probe'
@@ -21,7 +21,7 @@ export class QueueHealth {
   #cancelProbe: (() => void) | undefined
   /** The number of intervals for which the current probe has had no response, or undefined if no probe is in flight. */
   #overdueIntervals: number | undefined
-  /** Whether the current problem was logged only as a missing response. */
+  /** Whether the current problem was logged only as "no response", without the underlying error. */
   #wasLoggedWithoutCause = false
   #isEnded = false
 
@@ -36,7 +36,8 @@ export class QueueHealth {
     if (this.#isEnded) return
     const { problems } = this.#port
     const finding = this.#createFinding(shortErrorMessage(error))
-    // A problem is logged once, but an idle worker has no other way to learn why its engine can't reconnect.
+    // A problem is normally logged only once. If it was logged only as "no response", log the actual error too, because
+    // that is an idle worker's only clue as to why its engine can't reconnect.
     if (this.#wasLoggedWithoutCause && problems.counts.queue > 0) problems.logPrivate('warn', formatReport(finding))
     this.#wasLoggedWithoutCause = false
     problems.report(finding, problemDurationMs)
@@ -62,8 +63,8 @@ export class QueueHealth {
     }
     this.#overdueIntervals = 0
     const { engine } = this.#queue
-    // RabbitMQ, the only engine without `records`, serves outcomes from memory, so probe its job counts instead. Other
-    // engines look up an outcome, because counts are expensive on JetStream.
+    // Probe by looking up an outcome, because job counts are expensive on JetStream. The exception is RabbitMQ (the
+    // only engine without `records`), which serves outcomes from memory, so its job counts are requested instead.
     const response = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
     void response.catch(this.reportFailure).finally(() => (this.#overdueIntervals = undefined))
   }

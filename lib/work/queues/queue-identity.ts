@@ -12,16 +12,16 @@ import type { ServiceRegistry } from '../routing/service-registry.js'
 const formatVersion = 1
 export const identityRecordName = '\0identity'
 /**
- * The advertisement contains the queue's identity, the names of the peer's leader elections and, if known, its database
- * ID wrapped in a list.
+ * The name of the advertisement that describes a peer's queue. It contains the queue's identity, the names of the
+ * peer's leader elections and, if known, the database ID (wrapped in a list).
  */
 const advertName = 'wq'
 const advertKey = systemKey(advertName)
 const maxAdvertisedElections = 50
 const maxEncodedBytes = 16_384
 /**
- * A mismatch is reported only after it has lasted this long, because peers may read a new identity up to five seconds
- * apart.
+ * How long two peers must advertise different queue identities before that is reported. When an identity changes, peers
+ * may read the new one up to five seconds apart.
  */
 const mismatchDelayMs = 6_000
 
@@ -53,7 +53,8 @@ export class QueueIdentity implements PeerObserver {
   readonly #unobserve: () => void
   #identity: string | undefined
   /**
-   * Distinguishes a database from its copies, which have the same identity. Empty if the engine can't distinguish them.
+   * An ID that distinguishes the queue's database from copies of it, which would have the same queue identity. Empty if
+   * the engine can't distinguish them.
    */
   #databaseId = ''
   #seenAt = 0
@@ -78,8 +79,8 @@ export class QueueIdentity implements PeerObserver {
   async update(found: string | undefined): Promise<string | undefined> {
     const stored = found ?? (await this.#createIdentity())
     const identity = stored && shortHash(`${stored} ${this.#queue.place}`)
-    // Reread the database ID, because a database can move while keeping its address. A peer that started after the move
-    // would then appear to be using a copy.
+    // Reread the database ID on a mismatch, because the database may have moved to another server behind the same
+    // address. With the old ID, a peer that started after the move would appear to be using a copy.
     const mayHaveMoved = identity !== this.#identity || this.#findMismatchedPeers().size > 0
     const { values } = this.#queue.engine
     const database =
@@ -193,7 +194,8 @@ export class QueueIdentity implements PeerObserver {
   }
 
   /**
-   * Schedules a comparison of job and election names, which repeats for as long as a live peer has a different queue.
+   * Schedules a check for peers that use the same job name or leader election through a different queue. The check
+   * repeats for as long as any live peer has a different queue.
    */
   #scheduleComparison(): void {
     if (this.#cancelTimer !== undefined || !this.#port.isRunning) return

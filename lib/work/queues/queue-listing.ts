@@ -3,12 +3,15 @@ import type { EngineDirectory } from '../../queue/engine.js'
 
 const retryDelayMs = 1_000
 
-/** Registers a running peer in its queue's peer directory, so that other processes can find it with `queue.peers()`. */
+/**
+ * Registers a running peer in the list of peers that is stored in its queue, so that other processes can find it with
+ * `queue.peers()`.
+ */
 export class QueueListing {
   readonly #port: PeerPort
   readonly #directory: EngineDirectory
   readonly #unobserve: () => void
-  /** Incremented on each shutdown, so that a late response is ignored. */
+  /** Incremented on each shutdown, so that a registration that completes after the shutdown is ignored. */
   #stopCount = 0
   #cancelTimer: (() => void) | undefined
 

@@ -29,8 +29,8 @@ const maxFrameBytes = 64 * 1024
 const maxTokens = 800
 const maxNames = 80
 /**
- * Notifications are batched for 1 ms for every this many receivers, which limits the number of frames sent in a large
- * cluster.
+ * Sets the batching delay for notifications, which is the number of receivers divided by this value, in milliseconds.
+ * Batching limits the number of frames sent in a large cluster.
  */
 const receiversPerMs = 4
 
@@ -42,12 +42,15 @@ export class QueueNotices implements PeerObserver {
   readonly frameByte = frameByte
   readonly #port: PeerPort
   /**
-   * The engine processes of other peers, by peer name. Like `#live` and `#failed`, it has at most one entry per cluster
-   * member.
+   * The engine process ID and listener ID (`site`) that each other peer has advertised, by peer name. Like `#livePeers`
+   * and `#failedPeers`, it has at most one entry per cluster member.
    */
   readonly #processes = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #livePeers = new Set<string>()
-  /** The engine process IDs of peers that were declared dead but whose ports haven't refused a connection yet. */
+  /**
+   * Maps each peer that was declared dead to its engine process ID, until a refused connection confirms that its
+   * process has exited.
+   */
   readonly #failedPeers = new Map<string, string>()
   #engine: EngineNotices | undefined
   #advertisedProcessId: string | undefined
@@ -120,8 +123,8 @@ export class QueueNotices implements PeerObserver {
   }
 
   /**
-   * Tries to connect to a peer that was declared dead. Its event loop may only be blocked, and only a new connection
-   * shows whether the process has exited.
+   * Tries to connect to a peer that was declared dead, to find out whether its process has really exited. A peer is
+   * also declared dead if its event loop is merely blocked.
    */
   #probe(peer: string): void {
     const found = this.#processes.get(peer)
@@ -176,7 +179,10 @@ function encodeFrame(fields: readonly unknown[]): Uint8Array[] {
   return [Uint8Array.of(frameByte), toOwnedBytes(encodeValue(fields, maxFrameBytes))]
 }
 
-/** Returns undefined if the frame is malformed. Extra fields are ignored, because newer releases may add some. */
+/**
+ * Decodes a notification frame. Returns undefined if it is malformed. Extra fields are ignored, because newer releases
+ * may add some.
+ */
 function readFrame(bytes: Uint8Array): QueueNotice | undefined {
   const isStringArray = (list: unknown): list is string[] =>
     Array.isArray(list) && list.every((it) => typeof it === 'string')

@@ -1,12 +1,18 @@
-/** The average rate of load advertisements for the whole cluster. Each one costs every peer two messages. */
+/**
+ * The allowed average rate of load advertisements for the whole cluster. Each advertisement costs every peer two
+ * messages.
+ */
 const advertisementsPerMs = 5 / 1_000
-/** The number of advertisements that may exceed the rate before any are held back. */
+/** The number of advertisements that may exceed the rate limit before throttling starts. */
 const advertisementBurst = 12
-/** The maximum priority that a change in load can add to an advertisement. One unit equals one second of age. */
+/**
+ * The maximum amount by which a change in a worker's load can raise the priority of its advertisement. Priority
+ * otherwise grows by one for each second since the last advertisement.
+ */
 const maxChangePriority = 64
 /**
- * The average interval between calls that probe their workers because advertisements are being held back. Each such
- * call costs four messages.
+ * While advertisements are throttled, some calls ask workers for their load directly. This is the average interval
+ * between such calls, each of which costs four messages.
  */
 const probeIntervalMs = 600
 const probeBurst = 3
@@ -30,12 +36,12 @@ export interface LoadUpdate {
  *
  * All peers receive the same advertisements, so they all compute the same **debt**: the number of advertisements in
  * excess of the rate. A worker advertises only if the priority of its update is at least the debt, so large changes and
- * long-delayed updates go first. While updates are held back, callers have stale load information, so some calls probe
- * their two candidate workers first.
+ * long-delayed updates go first. While updates are throttled, callers have stale load information, so some calls first
+ * ask their two candidate workers for their load.
  */
 export class AdvertisementBudget {
   readonly #peerCount: () => number
-  /** The time at which all advertisements so far will have been paid off at the allowed rate. */
+  /** The time at which the allowed rate will have caught up with all the advertisements sent so far. */
   #debtFreeAt = -Infinity
   #probeDebtFreeAt = -Infinity
 
@@ -45,7 +51,8 @@ export class AdvertisementBudget {
 
   /** Records a load advertisement that was sent or received. */
   recordAdvertisement(now: number): void {
-    // Cap the debt, because workers on older releases ignore the budget and could otherwise silence all other workers.
+    // Cap the debt (the advertisements in excess of the rate). Workers on older releases ignore the budget, and could
+    // otherwise keep all other workers from advertising.
     const maxDebt = advertisementBurst + maxChangePriority + this.#peerCount() / 4
     this.#debtFreeAt = Math.min(
       Math.max(this.#debtFreeAt, now) + 1 / advertisementsPerMs,
@@ -61,8 +68,8 @@ export class AdvertisementBudget {
   }
 
   /**
-   * Whether the next call should probe its candidates. It should if advertisements are being held back and few calls
-   * have probed recently.
+   * Whether the next call should first ask its candidate workers for their current load. True if load advertisements
+   * are being throttled, which makes them stale, and few calls have asked recently.
    */
   shouldProbe(now: number): boolean {
     return this.#getDebt(now) > 1 && this.#probeDebtFreeAt - now <= probeBurst * probeIntervalMs

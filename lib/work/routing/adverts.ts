@@ -17,8 +17,8 @@ export const serviceAdvertPrefix = 'ws'
 export const loadAdvertName = 'wl'
 
 /**
- * Marks a worker that is still starting. It receives calls only if there is no other worker, and they wait until it has
- * started.
+ * Tags a worker that is still starting. Such a worker receives calls only if there is no other worker, and those calls
+ * wait until it has started.
  */
 export const startingTag = 'telepathine:starting'
 /** Tags a starting worker that will consume durable jobs once it has started. */

@@ -35,7 +35,7 @@ export class EndpointChooser {
   readonly #clock: Clock
   /** The round-robin counter for each service. */
   readonly #roundRobinCounters = new Map<string, number>()
-  /** The time at which the circuit breaker stops excluding the last ejected endpoint. */
+  /** The time until which the circuit breaker excludes (ejects) at least one endpoint. */
   #ejectedUntil = -Infinity
 
   constructor(registry: ServiceRegistry, random: Random, clock: Clock) {
@@ -61,7 +61,8 @@ export class EndpointChooser {
     const { policy } = routing
     let endpoints = this.candidates(service, routing)
     if (triedPeers !== undefined) endpoints = endpoints.filter(({ peer }) => !triedPeers.has(peer))
-    // Sticky routing ignores the circuit breaker, because only membership changes may move a key.
+    // Sticky routing ignores the circuit breaker, because a routing key may move to another worker only when workers
+    // join or leave.
     if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.filterHealthy(endpoints)
     if (typeof policy === 'function') return runSelector(call, policy, endpoints)
     return choose(policy, endpoints, this.#random, () => this.#nextRoundRobinIndex(service))

@@ -13,8 +13,8 @@ export interface EntityStats {
 }
 
 /**
- * The prefix of a host's service name, which is followed by the entity type. The host serves this name until it has
- * handed off all its entities.
+ * Each entity host serves an internal service whose name is this prefix followed by the entity type. It keeps serving
+ * that name until it has handed off all its entities.
  */
 export const entityServicePrefix = '\0entity '
 

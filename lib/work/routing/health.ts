@@ -47,15 +47,15 @@ interface WithHealth {
 }
 
 /**
- * Returns the endpoints that aren't ejected. If more than half are ejected, returns all of them, because the cause must
- * then lie elsewhere.
+ * Returns the endpoints that the circuit breaker hasn't ejected. If more than half are ejected, returns all of them,
+ * because the endpoints themselves are then unlikely to be the cause.
  */
 export function withoutEjected<E extends WithHealth>(endpoints: readonly E[], now: number): readonly E[] {
   const kept = endpoints.filter(({ health }) => !health.isEjected(now))
   return kept.length * 2 < endpoints.length ? endpoints : kept
 }
 
-/** Whether another endpoint can be ejected without excluding more than half of them. */
+/** Whether the circuit breaker can eject one more endpoint. At most half of the endpoints may be ejected. */
 export function mayEject(endpoints: readonly WithHealth[], now: number): boolean {
   const ejected = endpoints.filter(({ health }) => health.isEjected(now)).length
   return (ejected + 1) * 2 <= endpoints.length

@@ -25,12 +25,12 @@ export class LoadEstimate {
   #sentSinceReport = 0
 
   /**
-   * Records the number of calls that are running or waiting on the worker. A report is ignored unless its stamp is
-   * newer than the last one.
+   * Records the number of calls that are running or waiting on the worker. `stamp` is the report's sequence number, and
+   * the report is ignored unless it is newer than the last one.
    */
   report(stamp: number, inflight: number): void {
-    // Compare stamps modulo 2^32, because a busy worker's stamp wraps around within hours. Advertisements keep the gaps
-    // small.
+    // Compare the sequence numbers modulo 2^32, because on a busy worker they wrap around within hours. This is safe
+    // because load advertisements keep consecutive reports close together.
     if (this.#lastReportStamp !== undefined && ((stamp - this.#lastReportStamp) | 0) <= 0) return
     this.#lastReportStamp = stamp
     this.#reportedInflight = inflight
@@ -60,7 +60,10 @@ export class LoadEstimate {
     return stats === undefined ? this.#advertisedCalls : this.#advertisedCalls - stats.running - stats.waiting
   }
 
-  /** Discards the reports from a worker that has restarted, because its new stamps would otherwise appear outdated. */
+  /**
+   * Discards the reports from a worker that has restarted. Its sequence numbers start over, so its new reports would
+   * otherwise appear outdated.
+   */
   reset(): void {
     this.#lastReportStamp = undefined
     this.#statusStamp = 0
@@ -92,9 +95,11 @@ interface ProbeGroup {
 }
 
 /**
- * Tracks load probes, in one group for each call that is choosing a worker. At the cost of a round trip, fresh load
- * reports nearly halve call latency: from an average of 382 ms to 201 ms in the model described for
- * {@link LoadEstimate}. There is at most one group per call in flight.
+ * Tracks the pending load probes, which ask workers for their current load. Each call that is choosing a worker has one
+ * group of probes, so there are never more groups than calls in flight.
+ *
+ * At the cost of a round trip, fresh load reports nearly halve call latency: from an average of 382 ms to 201 ms in the
+ * model described for {@link LoadEstimate}.
  */
 export class LoadProbes {
   readonly #clock: Clock
@@ -123,7 +128,9 @@ export class LoadProbes {
     return cancel
   }
 
-  /** Called when a peer has responded to a probe or has been lost. All groups stop waiting for that peer. */
+  /**
+   * Called when a peer has responded to a probe or has been lost. No call waits for that peer's response any longer.
+   */
   stopWaitingFor(peer: string): void {
     const groups = this.#groupsByPeer.get(peer)
     if (groups === undefined) return

@@ -11,7 +11,7 @@ interface Waiter {
 
 /** A condition to wait for, with its timeout and abort signal. */
 export interface WaitCondition {
-  /** Describes the wait in error messages. */
+  /** What is being waited for, as it should appear in error messages. */
   readonly description: string
   readonly isMet: () => boolean
   readonly timeoutMs: number

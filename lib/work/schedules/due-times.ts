@@ -7,21 +7,25 @@ export type MissedRunPolicy = 'last' | 'all' | 'none'
 
 /** A run that came due less than this long before a peer started is treated as late rather than missed. */
 const lateToleranceMs = 10_000
-/** A running peer enqueues jobs up to this late. After a longer stall, it is treated as if it had just started. */
+/**
+ * A peer that was running all along still enqueues a run that is up to this late. After a longer stall, the peer is
+ * treated as if it had just started.
+ */
 const maxStallMs = 300_000
 /** A forward jump of the clock is accepted only after it has persisted for this long. */
 const jumpConfirmMs = 5_000
 /**
- * If a schedule's progress is more than this far in the future, a different clock advanced it, and one of the two
- * clocks is wrong.
+ * If a schedule's last run is more than this far in the future, it was enqueued using a different clock, and either
+ * that clock or this one is wrong.
  */
 const aheadToleranceMs = 60_000
 const maxGaps = 4
 
 /**
- * How far a schedule has advanced. `lastMs` never decreases, so no run is enqueued twice, even if a clock is wrong. A
- * clock that jumped ahead leaves a gap of skipped runs, and the schedule continues in that gap once the clock is
- * corrected.
+ * How far a schedule has advanced. `lastMs` never decreases, so no run is enqueued twice, even if a clock is wrong.
+ *
+ * If a clock jumps ahead, the runs that it skips are recorded as a gap. Once the clock is corrected, the schedule
+ * resumes with the runs in that gap.
  */
 export interface ScheduleProgress {
   /** The time of the last run that was enqueued or skipped. */
@@ -34,7 +38,7 @@ export interface ScheduleProgress {
 export interface ScheduleGap {
   readonly afterMs: number
   readonly untilMs: number
-  /** Whether the schedule is currently continuing within this gap. */
+  /** Whether the schedule is currently enqueuing the runs in this gap, because the clock has moved back into it. */
   readonly isOpen: boolean
 }
 
@@ -56,7 +60,8 @@ export interface DueRules {
   /** Runs before this time are skipped, because their jobs would have already expired. */
   readonly sinceMs: number
   /**
-   * The maximum number of runs to return, with the rest remaining due. If undefined, only the latest run is returned.
+   * The maximum number of runs to return. Any others stay due for the next call. If undefined, only the latest run is
+   * returned.
    */
   readonly limit: number | undefined
 }
@@ -116,14 +121,14 @@ export function isProgressAhead({ lastMs }: ScheduleProgress, nowMs: number): bo
 
 function findGap(progress: ScheduleProgress, nowMs: number): ScheduleGap | undefined {
   const gap = progress.gaps.find(({ afterMs, untilMs }) => afterMs <= nowMs && nowMs < untilMs)
-  // Ignore a closed gap if this clock is only slightly behind, or it would enqueue runs from a pause that has just
-  // ended.
+  // A gap that the schedule hasn't resumed in is used only if this clock is far behind the last run. A clock that is
+  // only slightly behind would otherwise enqueue the runs skipped by a pause that has just ended.
   return gap?.isOpen === true || isProgressAhead(progress, nowMs) ? gap : undefined
 }
 
 /**
- * Returns the time after which runs are due. Earlier runs in a newly opened gap aren't caught up, because the gap may
- * have been a pause.
+ * Returns the time after which runs are due. When the schedule first resumes within a gap of skipped runs, it doesn't
+ * catch up on the earlier runs in that gap, because a pause may have skipped them deliberately.
  */
 function getCatchUpStart({ lastMs }: ScheduleProgress, gap: ScheduleGap | undefined, nowMs: number): number {
   if (gap === undefined) return lastMs
@@ -134,7 +139,10 @@ function openGap({ lastMs, gaps }: ScheduleProgress, gap: ScheduleGap, afterMs: 
   return { lastMs, gaps: gaps.map((each) => (each === gap ? { ...gap, afterMs, isOpen: true } : each)) }
 }
 
-/** Closes all gaps, and adds a new one from `lastMs` to `untilMs` if that period is longer than `aheadToleranceMs`. */
+/**
+ * Returns the schedule's gaps (periods of skipped runs), all marked as not open. Adds a new gap from `lastMs` to
+ * `untilMs` if that period is longer than `aheadToleranceMs`.
+ */
 function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): ScheduleGap[] {
   const added = untilMs - lastMs > aheadToleranceMs ? [{ afterMs: lastMs, untilMs }] : []
   return [...gaps, ...added].slice(-maxGaps).map((gap) => ({ ...gap, isOpen: false }))

@@ -28,7 +28,7 @@ export class LeaderElections {
   }
 
   /**
-   * Joins an election. Returns a function that leaves it, and resolves once `act` has finished.
+   * Joins an election. Returns a function that leaves the election and resolves once `act` has finished.
    *
    * @throws TelepathineError `ERR_OPTION` if the engine doesn't support locks
    */

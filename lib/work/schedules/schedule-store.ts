@@ -41,8 +41,8 @@ export class ScheduleStore {
   readonly #slices: ClockedSlices
   readonly #cachedSchedules = new Map<string, Schedule>()
   /**
-   * The IDs that this peer has changed since the last update started. The next update rereads them, because responses
-   * can arrive out of order.
+   * The IDs of the schedules that this peer has changed since the last {@link update} started. The next update rereads
+   * them, because the engine's responses can arrive out of order.
    */
   #locallyChangedIds = new Set<string>()
   /** The cursor to pass to `EngineRecords.changes`. */
@@ -53,7 +53,10 @@ export class ScheduleStore {
     this.#slices = slices
   }
 
-  /** The schedules as they were last read or written. Each object keeps its identity until that schedule changes. */
+  /**
+   * The cached schedules, by ID, as they were last read or written. The same object is returned for a schedule until
+   * that schedule changes.
+   */
   get known(): ReadonlyMap<string, Schedule> {
     return this.#cachedSchedules
   }

@@ -1,6 +1,7 @@
 /**
  * The storage format for schedules, which the queue stores by ID. Release 1.1.0 ignores any trailing fields that it
- * doesn't know. It preserves them in a definition, but drops them from a record.
+ * doesn't know. When it rewrites a schedule, it preserves such fields in the encoded definition, but drops them from
+ * the enclosing record.
  */
 import type { ScheduleSpec } from '../../common/time/timetable.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
@@ -50,8 +51,8 @@ export interface ScheduleRecord extends ScheduleProgress {
 export function encodeDefinition(definition: ScheduleDefinition): Uint8Array {
   const { when, missed, job, priority, form, input, overlap, expiresAfterMs } = definition
   const fields: unknown[] = [when, missed, job.attempts, job.backoffMs, priority, form, input, job.timeoutMs]
-  // Omit default values so that the bytes match those of release 1.1.0. Otherwise, the releases would keep replacing
-  // each other's definitions.
+  // Omit these fields if they have their default values, so that the bytes match those of release 1.1.0. Otherwise,
+  // peers on different releases would keep replacing each other's definitions.
   if (overlap !== 'allow' || expiresAfterMs !== undefined) fields.push(overlap, expiresAfterMs)
   return toOwnedBytes(encodeValue(fields, maxScheduleBytes))
 }
@@ -63,7 +64,7 @@ export function encodeSchedule(record: ScheduleRecord): Uint8Array {
   return toOwnedBytes(encodeValue([service === undefined ? formatVersion : versionWithId, ...fields], maxScheduleBytes))
 }
 
-/** Returns undefined if the bytes are malformed or were written by a newer release. */
+/** Decodes a schedule record. Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeSchedule(stored: Uint8Array): ScheduleRecord | undefined {
   const [storedVersion, definition, lastMs, isPaused, token, issuedAt, gaps, service] = decodeList(stored)
   if (service !== undefined && typeof service !== 'string') return undefined
@@ -81,7 +82,7 @@ function decodeGap(fields: unknown): ScheduleGap[] {
   return [{ afterMs, untilMs, isOpen: isOpen === true }]
 }
 
-/** Returns undefined if the bytes are malformed. */
+/** Decodes a schedule definition. Returns undefined if the bytes are malformed. */
 export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
   const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs] =
     decodeList(bytes)

@@ -17,8 +17,8 @@ import type { Schedule, ScheduleStore } from './schedule-store.js'
 const maxBatchJobs = 100
 const maxBatchBytes = 256 << 10
 /**
- * How long the counts of running jobs are cached for all schedules, because counting takes time for every job name in
- * the queue.
+ * How long to cache the set of job names that have running jobs. All schedules share the cache, because the query gets
+ * slower with every job name in the queue.
  */
 const runningCacheMs = 1_000
 
@@ -31,7 +31,7 @@ export class ScheduledJobProducer {
   readonly #engine: Engine
   readonly #store: ScheduleStore
   readonly #missingConsumerCheck: MissingConsumerCheck | undefined
-  /** The job names that have running jobs, and when they were requested, as Unix time in milliseconds. */
+  /** Caches the job names that have running jobs. `atMs` is when they were queried, as Unix time in milliseconds. */
   #runningNamesCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
   constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: MissingConsumerCheck) {
@@ -87,8 +87,8 @@ export class ScheduledJobProducer {
     for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
       if (times.set(keyedToken(name, getRunKey(schedule, at)), at).size === maxBatchJobs) break
     }
-    // The last job may have come from `runSchedule`. If it stayed, it would block a schedule that doesn't allow
-    // overlap.
+    // Also check the last job, which may have come from `runSchedule` and so have no scheduled time. If it stayed in
+    // the queue, it would block a schedule that doesn't allow overlap.
     if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
     return this.#cancelUnclaimed(name, [...times.keys()], Math.max(...times.values()) + afterMs)
   }
@@ -97,7 +97,8 @@ export class ScheduledJobProducer {
   async #cancelUnclaimed(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
     const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
     const left = tokens.filter((_, at) => states[at])
-    // A job that started in time is allowed to finish. If no job was running after the expiry, none can start anymore.
+    // Cancel nothing if any job with this name is running, because it may be one of these jobs that started in time. If
+    // none was running after the expiry, none of them can start anymore.
     if (left.length === 0 || (await this.#getRunningNames(expiredAt)).has(name)) return
     // The job may have had earlier attempts, so the outcome must not claim that it was never executed.
     const outcome = encodeOutcome({

@@ -68,8 +68,8 @@ export class Scheduler {
   readonly #localSchedules = new Map<string, Schedule>()
   #knownQueueIdentity: string | undefined
   /**
-   * `#updateAt` is when to next poll for other peers' changes, and `#wakeAt` is when the timer fires. Both are on the
-   * monotonic clock.
+   * `#nextPollAt` is when to next poll for other peers' changes to schedules, and `#wakeAt` is when the timer for the
+   * next round of checks fires. Both are on the monotonic clock.
    */
   #nextPollAt = 0
   #wakeAt = Infinity
@@ -233,7 +233,7 @@ export class Scheduler {
       const stored = this.#store.known.get(id)
       if (stored !== undefined) {
         if (this.#localSchedules.has(id)) this.#localSchedules.set(id, stored)
-        // A scheduled time in the past is handled immediately.
+        // If the next run is already in the past, the scheduler wakes immediately.
         const next = stored.timetable.next(Math.min(stored.lastMs, reading.nowMs)) ?? Infinity
         this.#scheduleRound(next - this.#deps.port.clock.wall())
       }
@@ -243,7 +243,7 @@ export class Scheduler {
 
   // ---- Rounds
 
-  /** Schedules a round to start within `ms`, plus jitter. */
+  /** Schedules a round of checking all schedules to start within `ms`, plus jitter. */
   #scheduleRound(ms: number): void {
     const { clock, random } = this.#deps.port
     const waitMs = Math.max(0, Math.min(ms, pollIntervalMs))
@@ -310,7 +310,12 @@ export class Scheduler {
     this.#knownQueueIdentity = await identity.update(found)
   }
 
-  /** @param stored IDs from a listing in which the queue's identity was intact, so any missing ID was unscheduled */
+  /**
+   * Updates the copies of the schedules that this process defined, and removes those that are no longer in the queue.
+   *
+   * @param stored the IDs found in the queue. The queue hasn't lost its data, so a missing schedule must have been
+   *   unscheduled.
+   */
   #refreshLocalSchedules(ids: Iterable<string>, stored: ReadonlySet<string>): void {
     for (const id of ids) {
       if (!this.#localSchedules.has(id)) continue
@@ -336,8 +341,8 @@ export class Scheduler {
     })
     const { nowMs } = this.#clock.read()
     await this.#slices.map([...this.#localSchedules.values()], (schedule) => {
-      // Skip past runs, because another peer may have enqueued them. A schedule's final run is kept, because repeating
-      // it is better than losing it.
+      // Skip past runs, because another peer may already have enqueued them. The exception is a schedule that has no
+      // future runs: repeating its final run is better than losing it.
       const progress = schedule.timetable.next(nowMs) === undefined ? {} : skipUntilNow(schedule, nowMs)
       return this.#store.write(schedule.id, 0, { ...schedule, ...progress })
     })
@@ -347,8 +352,8 @@ export class Scheduler {
 type Settings = ReturnType<typeof parseScheduleOptions>
 
 /**
- * Returns the progress for a new definition. It starts now or, if its final run is in the past, just before that run,
- * so that `missed` applies to it once.
+ * Returns the initial progress for a new schedule definition. Normally, the schedule starts now. If all of its runs are
+ * in the past, it starts just before the final one, so that the `missed` option decides whether that run is enqueued.
  */
 function initialProgress(
   known: Schedule | undefined,

@@ -34,9 +34,12 @@ export function outsideHandler<R>(run: () => R): R {
 }
 
 /**
- * Converts a `TelepathineError` thrown by a handler into a rejection: the caller is denied, another worker should take
- * the call, or the call should be treated as lost. Returns undefined for other errors, including errors from the
- * handler's nested calls.
+ * Returns the rejection reason for a `TelepathineError` that a handler throws to reject its call:
+ * - `ERR_DENIED`: The caller is denied access.
+ * - `ERR_DRAINING`: Another worker may take the call.
+ * - `ERR_PEER_LOST`: The call is treated as if its worker had been lost.
+ *
+ * Returns undefined for other errors, including errors from calls that the handler made.
  */
 export function toRejection(thrown: unknown): RejectionReason | undefined {
   try {

@@ -19,8 +19,8 @@ const chunkOverheadBytes = 512
 /** The maximum number of bytes of chunks to buffer for a slow caller. */
 const maxQueuedBytes = 16 << 20
 /**
- * After this many values are emitted without a reader, the handler yields to other work. An infinite source would
- * otherwise prevent its own deadline from firing.
+ * When no caller is reading a handler's values, the handler yields to the event loop after emitting this many. An
+ * endless generator would otherwise prevent its own deadline from firing.
  */
 export const maxUnreadValues = 4_096
 
@@ -37,7 +37,10 @@ export type CallerSession = PeerSession<HasSerial, IncomingCall>
 
 /** The dependencies of an incoming call, which the server provides. */
 export interface IncomingDeps {
-  /** Sends a chunk. Calls `sent` once a small chunk has been posted, or all of a large chunk has arrived. */
+  /**
+   * Sends a chunk. Calls `sent` once a small chunk has been queued for sending, or once the caller has received all of
+   * a large one.
+   */
   sendChunk(call: IncomingCall, chunk: Uint8Array, form: PayloadForm, sent: () => void): void
   /** Encodes a value into a buffer that isn't shared. */
   encode(value: unknown, form: PayloadForm): Uint8Array
@@ -78,8 +81,8 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   nextTimed: DeadlineItem | undefined
   index = -1
   /**
-   * The buffer that contains the encoded input, starting at `inputAt`. An offset is cheaper than a view. Undefined once
-   * the handler is running.
+   * The buffer that contains the encoded input, starting at the offset `inputAt` (storing an offset is cheaper than
+   * creating a subarray). Undefined once the handler is running.
    */
   input: Uint8Array | undefined
   inputAt = 0
@@ -93,7 +96,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
    * of another call with the same idempotency key.
    */
   state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
-  /** Delays a push's handler until its accept message has been sent. */
+  /** For a push, delays the handler until the caller has been sent the `accept` message. */
   gate: StartGate | undefined
   /** Whether the caller is still waiting for messages about this call. */
   isAwaited = true
@@ -210,7 +213,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
       return ++this.chunkCount % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
     }
     if (!this.isAwaited) {
-      // A handler may finish without its caller, but one that emits forever must not keep its slot.
+      // A handler may keep running after its caller is lost, but one that emits values forever must not keep its slot.
       if (++this.#unreadValues <= maxUnreadValues) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
@@ -230,7 +233,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
   }
 
-  /** Adds flow control credit after the caller has read chunks and has room for `bytes` more bytes. */
+  /** Adds `bytes` of flow control credit, which the caller grants as it reads chunks. */
   addCredit(bytes: number): void {
     this.#credit = Math.min(this.#credit + bytes, creditBytes)
     this.#sendQueuedChunks()
@@ -253,7 +256,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
       this.#deps.sendChunk(this, next.bytes, next.form, () => {
         this.#sendingChunk = undefined
         next.sent()
-        // A small chunk is sent synchronously, in which case the loop is still running.
+        // If the chunk was sent synchronously, as small chunks are, the enclosing loop sends the next one.
         if (!isSynchronous) this.#sendQueuedChunks()
       })
       isSynchronous = false

@@ -15,7 +15,10 @@ export class PushFailureReporter {
     this.#counts = counts
   }
 
-  /** Reports a push that a deadline or a shutdown ended, either before or while its handler ran. */
+  /**
+   * Reports a push that was ended by its deadline or by a shutdown, either before its handler started or while it was
+   * running.
+   */
   reportLost({ service, session, hasStarted }: IncomingCall, { code, message }: TelepathineError): void {
     if (!hasStarted) this.#counts.dropped++
     const outcome = hasStarted ? 'aborted in its handler' : 'dropped before it ran'
@@ -27,7 +30,7 @@ export class PushFailureReporter {
   }
 
   reportHandlerError({ service, session, signal }: IncomingCall, thrown: unknown): void {
-    // `lost` has already reported an aborted push.
+    // `reportLost` has already reported an aborted push.
     if (signal.aborted) return
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)

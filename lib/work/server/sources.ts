@@ -5,8 +5,8 @@ import { raceTimeout } from '../../common/async/wait.js'
 import { warnOnce } from '../../common/warnings.js'
 
 /**
- * How long a closing source may keep its slot: `closeTimeoutMs` for its cleanup, and `pendingReadTimeoutMs` for a
- * pending read.
+ * How long a call keeps its slot while the generator or stream that its handler returned is being closed:
+ * `closeTimeoutMs` for the cleanup, and `pendingReadTimeoutMs` for a pending read.
  */
 const closeTimeoutMs = 1_000
 const pendingReadTimeoutMs = 50
@@ -19,11 +19,11 @@ export interface ValueSource {
   close(): unknown
 }
 
-/** The call that receives the values. */
+/** The call that receives the values from a handler's generator or stream. */
 export interface SourceSink {
   readonly signal: AbortSignal
   emit(value: unknown): unknown
-  /** Copies the return value before other code can change it. */
+  /** Copies the generator's return value before other code can change it. */
   seal?(value: unknown): unknown
 }
 
@@ -32,7 +32,7 @@ interface ReadResult {
   readonly value?: unknown
 }
 
-/** Wraps a handler's return value as a source, or returns undefined if it is a plain value. */
+/** Wraps a generator, stream or async iterable that a handler returned. Returns undefined for any other value. */
 export function toValueSource(value: unknown): ValueSource | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which may never finish.

@@ -4,9 +4,9 @@ import { types } from 'node:util'
 const smoothingFactor = 0.2
 
 /**
- * Measures how much a worker's status has changed. A status has no fixed scale, so each change is measured relative to
- * the average change. As a result, any change in a constant status is large, whereas the noise in a fluctuating status
- * is small.
+ * Measures how much a worker's status (its user-defined load value) has changed. A status has no fixed scale, so each
+ * change is measured relative to the average change. As a result, any change in a normally constant status is large,
+ * whereas the noise in a fluctuating status is small.
  */
 export class StatusChangeDetector {
   /** The largest change since the last advertisement, as a multiple of the average change. */

@@ -55,7 +55,8 @@ export function withValidation(service: string, schema: StandardSchema, handler:
     const result = schema['~standard'].validate(input)
     if (!isThenable(result)) return handle(result, call)
     return Promise.resolve(result).then((resolved) => {
-      // A job that was requeued in the meantime may already be running on another worker.
+      // Don't run the handler if the call was aborted during validation. A job that was requeued in the meantime may
+      // already be running on another worker.
       call.signal.throwIfAborted()
       return handle(resolved, call)
     })

@@ -46,8 +46,8 @@ export interface CallHead {
 }
 
 /**
- * Creates a call message, which {@link writeAttemptFields} must complete. `input` is copied into the message. Pass
- * undefined if it is sent in fragments.
+ * Creates a call message, which {@link writeAttemptFields} must then complete. `input` is copied into the message. Pass
+ * undefined as `input` if it is sent separately in fragments.
  */
 export function createCallMessage(
   flags: number,

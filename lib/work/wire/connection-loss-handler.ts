@@ -23,19 +23,21 @@ export class ConnectionLossHandler {
   readonly #client: RPCClient
   readonly #server: RPCServer
   /**
-   * Sessions with peers that have left but whose results may still arrive, each with a function that cancels its timer.
+   * Sessions with peers that have left the cluster but whose last results may still arrive. Each maps to a function
+   * that cancels the session's timeout.
    */
   readonly #leavingSessions = new Map<Session, () => void>()
   /**
-   * Monitors for dead or unreachable peers that may still be running, by peer name. There is at most one per session.
+   * The monitors that watch dead or unreachable peers whose processes may still be running, by peer name. There is at
+   * most one per session.
    */
   readonly #monitors = new Map<string, UnresponsivePeerMonitor>()
   /**
-   * The incarnation in which each member last stopped, which is kept after its session ends. There is at most one entry
-   * per member.
+   * The incarnation that each cluster member had when it last left or was declared dead. The entry is kept after the
+   * session ends, and there is at most one per member.
    */
   readonly #endedIncarnations = new Map<string, number>()
-  /** This peer's incarnation at the time when the sessions' calls were last verified. */
+  /** This peer's incarnation when it last checked with other peers that they still have its calls. */
   #incarnation = 0
 
   constructor(
@@ -72,8 +74,8 @@ export class ConnectionLossHandler {
   }
 
   /**
-   * Returns whether to keep the connection to a peer that was declared dead. If the two peers may have calls in flight,
-   * it is kept for as long as that process may be running.
+   * Returns whether to keep the connection to a peer that was declared dead. If there may be calls in flight to or from
+   * that peer, the connection is kept for as long as its process may be running.
    */
   keepsLink(peer: string): boolean {
     const port = this.#port
@@ -91,7 +93,8 @@ export class ConnectionLossHandler {
     const peer = session.name
     if (this.#monitors.has(peer)) return
     const monitor = new UnresponsivePeerMonitor(port, peer, {
-      // An idle session sends no empty frame, because the other peer may have no dispatcher and would reject it.
+      // Ping with an empty frame only if the session has calls. Otherwise, the other peer may have no dispatcher, and
+      // would reject the frame.
       ping: () => !session.isIdle && session.scheduleFrame(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
       onLost: () => {
@@ -222,8 +225,8 @@ export class ConnectionLossHandler {
   }
 
   /**
-   * Both sides resend their responses and list their calls, so that lost calls fail immediately and running calls
-   * continue.
+   * Recovers after a reconnect. Both peers resend their responses and exchange lists of their calls, so that lost calls
+   * fail immediately and running calls continue.
    */
   #handleReconnect(session: Session): void {
     session.isInterrupted = false
@@ -245,12 +248,12 @@ export class ConnectionLossHandler {
   }
 
   /**
-   * Returns whether `incarnation` is the other peer's current incarnation. A new incarnation ends the calls of the
-   * previous one.
+   * Returns whether `incarnation` is the other peer's current incarnation. If it is a new one, adopts it and ends the
+   * calls of the previous one.
    *
-   * Incarnations can't be ordered by their 32-bit values, so the connection determines the order: a new process's
-   * connection replaces the old one. Only the membership list can be more recent than the connection, so the most
-   * recently replaced incarnation is rejected unless the membership list still has it.
+   * Incarnations can't be ordered by their 32-bit values, so the last one seen on the connection is normally taken as
+   * current: a new process's connection replaces the old one. But the membership list can report a restart before the
+   * old connection is gone, so the previous incarnation is rejected unless the membership list still has it.
    */
   acceptIncarnation(session: Session, incarnation: number): boolean {
     const known = session.incarnation

@@ -19,8 +19,8 @@ export interface ErrorRecord {
 }
 
 /**
- * An extra field that is added to the error record in a reply if the schema rejected the input. A thrown value can't
- * set it.
+ * An extra field that is added to the error record in a reply if the service's `input` validator rejected the input. An
+ * error thrown by a handler can't set it.
  */
 export const invalidInputMarker = { invalidInput: true } as const
 
@@ -145,8 +145,8 @@ export function withoutCauses({ name, message, code, data, stack }: ErrorRecord)
 }
 
 /**
- * Also checks for a `message`, because errors from another realm, such as `node:vm`, aren't instances of this realm's
- * `Error`.
+ * Whether a value is an `Error` or has a string `message`. Errors from another realm, such as `node:vm`, aren't
+ * instances of this realm's `Error`.
  */
 function isErrorLike(thrown: unknown): thrown is Error {
   if (thrown instanceof Error) return true

@@ -5,12 +5,13 @@ import { SendWindow } from './send-window.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * The maximum number of bytes that any receiver accumulates before acknowledging them. Older releases wait for this
- * many.
+ * The largest number of bytes that a receiver on any release accumulates before it sends an acknowledgment. Older
+ * releases always wait for this many.
  */
 const maxAckBytes = 4 * maxFragmentBytes
 /**
- * The number of bytes per acknowledgment, which is low enough that the sender never has to wait for the window to open.
+ * This receiver sends an acknowledgment after this many bytes, which is often enough that the sender's window never
+ * fills up.
  */
 const ackBytes = 2 * maxFragmentBytes
 
@@ -49,9 +50,9 @@ export class FragmentSender {
   }
 
   /**
-   * Starts sending a value. Calls `onSent` once all of it has arrived.
+   * Starts sending a value. Calls `onSent` once the receiver has acknowledged all of it.
    *
-   * @param announce posts the message that precedes the fragments, and is called again by each {@link restartAll}
+   * @param announce sends the message that precedes the fragments. It is called again by each {@link restartAll}.
    */
   add(kind: MessageKind, serial: number, value: Uint8Array, onSent: () => void, announce?: () => void): void {
     this.#transfers.push({ kind, serial, value, onSent, announce, sentBytes: 0, ackedBytes: 0 })
@@ -104,7 +105,10 @@ export class FragmentSender {
     this.#sendPending()
   }
 
-  /** Returns the transfers of the given kind that are in flight, and whether all fragments of each have been posted. */
+  /**
+   * Returns the unfinished transfers of the given kind. `isPosted` is true if all of a transfer's fragments have been
+   * handed to the session for sending.
+   */
   inFlight(kind: MessageKind): { serial: number; isPosted: boolean }[] {
     const transfers = this.#transfers.filter((transfer) => transfer.kind === kind)
     return transfers.map(({ serial, sentBytes, value }) => ({ serial, isPosted: sentBytes === value.length }))
@@ -122,8 +126,8 @@ export class FragmentSender {
   #sendPending(): void {
     for (;;) {
       const { isOpen } = this.#window
-      // Stop sending only if an acknowledgment is due. Otherwise, a few fragments from each of many values could fill
-      // the window, and the receiver would never acknowledge them.
+      // When the window is full, stop only if an acknowledgment is expected. The window could be filled by a few
+      // fragments from each of many values, none with enough bytes to trigger an acknowledgment, which would deadlock.
       if (!isOpen && this.#transfers.some(isAckDue)) return
       const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
       const transfer = unsent[isOpen ? this.#roundRobinIndex++ % Math.max(1, unsent.length) : 0]

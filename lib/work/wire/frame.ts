@@ -37,18 +37,18 @@ export const maxFragmentBytes = 48 * 1024
 export const MessageKind = {
   call: 1,
   cancel: 2,
-  /** Grants flow control credit for this many more bytes of chunks. */
+  /** Grants the worker flow control credit for more chunks. The content is the number of bytes. */
   credit: 3,
   inputFragment: 4,
-  /** Acknowledges this many bytes of output fragments. */
+  /** Acknowledges output fragments. The content is the number of bytes. */
   outputAck: 5,
-  /** Asks whether the worker still has these calls, for example after a reconnect. */
+  /** Lists calls by serial number, and asks whether the worker still has them, for example after a reconnect. */
   verifyRunning: 6,
   /** Asks for the worker's load. */
   probe: 7,
   /** The worker has accepted a push. This is the call's final message. */
   accept: 16,
-  /** The worker has rejected the call, with a {@link RejectionReason}. */
+  /** The worker has rejected the call, with a {@link RejectionReason}. This is the attempt's final message. */
   reject: 17,
   /** The handler's result. This is the call's final message. */
   result: 18,
@@ -58,13 +58,15 @@ export const MessageKind = {
   chunk: 20,
   /** A fragment of a result, failure or chunk. */
   outputFragment: 21,
-  /** Acknowledges this many bytes of input fragments. */
+  /** Acknowledges input fragments. The content is the number of bytes. */
   inputAck: 22,
-  /** Asks whether the caller is still waiting for these calls, for example after a reconnect. */
+  /**
+   * Lists calls by serial number, and asks whether the caller is still waiting for them, for example after a reconnect.
+   */
   verifyAwaited: 23,
   /** The response to a probe. */
   load: 24,
-  /** The number of stream chunks that were sent before the output that follows this message. */
+  /** Precedes each output of a stream. The content is the number of chunks that were sent before that output. */
   position: 25,
   /**
    * A load advertisement without statistics, sent only to peers that support the `loads` extension; see
@@ -184,7 +186,7 @@ export function createCountMessage(kind: MessageKind, serial: number, count: num
   return message
 }
 
-/** Creates as many messages as are needed to list the serials of these calls. */
+/** Creates messages that list the serial numbers of `calls`, splitting the list if it is too long for one message. */
 export function createSerialListMessages(kind: MessageKind, calls: readonly { readonly serial: number }[]): Buffer[] {
   const messages: Buffer[] = []
   const { maxListedSerials } = thresholds
@@ -205,8 +207,8 @@ export function readSerials(frame: Uint8Array, at: number, end: number): number[
 }
 
 /**
- * Creates the header for a fragment of `bytes` bytes, which must be sent right after it. `offset` is the fragment's
- * position in the whole value.
+ * Creates the header for a fragment of `bytes` bytes. The fragment's data must be sent right after the header. `offset`
+ * is the fragment's position in the whole value.
  */
 export function createFragmentHead(
   kind: MessageKind,

@@ -5,8 +5,8 @@ import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/value
 import { maxFragmentBytes } from './frame.js'
 
 /**
- * How a value is represented. The numbers are part of the wire format. Large `Buffer`s and `Uint8Array`s are sent as
- * is, without being copied.
+ * How an input or result is represented: `encoded` by the codec, or as the raw bytes of a large `Buffer` (`buffer`) or
+ * `Uint8Array` (`bytes`), which are sent without being copied. The numbers are part of the wire format.
  */
 export const PayloadForm = { encoded: 0, buffer: 1, bytes: 2 } as const
 

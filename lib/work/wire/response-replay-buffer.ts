@@ -2,7 +2,8 @@ import type { Clock } from '../../common/time/clock.js'
 import { MessageKind, readU32 } from './frame.js'
 
 /**
- * The caller is asked to confirm receipt after `confirmDelayMs`, or immediately once `confirmBytes` have accumulated.
+ * The caller is asked to confirm that it has received its responses after `confirmDelayMs`, or immediately once
+ * `confirmAfterBytes` of them have accumulated.
  */
 const confirmDelayMs = 1_000
 const confirmAfterBytes = 32 * 1024
@@ -29,9 +30,14 @@ export class ResponseReplayBuffer {
   readonly #session: ReplaySession
   #recentResponses: BufferedResponse[] = []
   #recentBytes = 0
-  /** The responses that the pending probe will confirm. */
+  /**
+   * The responses that were sent before the pending probe, and are confirmed once the caller responds to that probe.
+   */
   #confirmingResponses: BufferedResponse[] | undefined
-  /** The number of pending probes that confirm at least `confirmBytes`, even if those responses were dropped since. */
+  /**
+   * The number of pending confirmation probes that each cover at least `confirmAfterBytes` of responses. A probe is
+   * counted even if its responses have since been dropped from the buffer.
+   */
   #backlogProbes = 0
   #cancelTimer: (() => void) | undefined
 
@@ -44,7 +50,7 @@ export class ResponseReplayBuffer {
     return this.#recentResponses.length === 0 && this.#confirmingResponses === undefined
   }
 
-  /** Whether at least `confirmBytes` of responses are unconfirmed. */
+  /** Whether at least `confirmAfterBytes` of responses are unconfirmed. */
   get hasBacklog(): boolean {
     return this.#backlogProbes > 0 || this.#recentBytes >= confirmAfterBytes
   }
@@ -55,7 +61,8 @@ export class ResponseReplayBuffer {
     this.#recentResponses.push(rest === undefined ? message : [message, rest])
     this.#recentBytes += message.length + (rest?.length ?? 0)
     if (this.#recentBytes > maxBufferedBytes) {
-      // These responses can no longer be resent, but a shutdown still needs to know when they have arrived.
+      // The buffer is full, so drop its responses. Request a confirmation first, because a shutdown still needs to know
+      // when they have arrived.
       this.#requestConfirmation()
       this.clear()
     } else if (this.#confirmingResponses === undefined) this.#confirmSoon()

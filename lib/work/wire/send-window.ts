@@ -53,7 +53,10 @@ export class SendWindow {
     this.bytes = Math.min(Math.max(minWindowBytes, 2 * arrived), maxWindowBytes)
   }
 
-  /** Removes bytes from the window without measuring them, because they will be acknowledged late or never. */
+  /**
+   * Stops counting `bytes` as in flight, without using them to measure the round trip. For bytes that will be
+   * acknowledged late or never.
+   */
   discard(bytes: number): void {
     this.#roundTripSample = undefined
     this.unackedBytes -= bytes

@@ -6,15 +6,16 @@ export interface HasSerial {
   readonly serial: number
 }
 
-/** The maximum size to which the table grows to resolve a slot collision. */
+/** The maximum number of slots that the table grows to when an item's slot is already taken. */
 const maxSlots = 1 << 20
 
 /**
- * A table of calls, keyed by their 32-bit serials. The low bits of a serial are its slot index, so {@link next} skips
- * serials whose slot is taken.
+ * A table of calls, keyed by their 32-bit serial numbers. The low bits of a serial number are its slot index, so
+ * {@link next} skips numbers whose slot is taken.
  *
- * A `Map` would be more expensive, because it keeps replacing its internal tables as entries are added and removed. An
- * old table prevents the next one, and all the calls that it contained, from being garbage collected early.
+ * A `Map` would be more expensive, because it keeps replacing its internal hash table as entries are added and removed.
+ * Each old hash table references its replacement, which keeps that table and all the calls it contained from being
+ * garbage collected early.
  */
 export class SerialTable<T extends HasSerial> {
   size = 0
@@ -76,7 +77,10 @@ export class SerialTable<T extends HasSerial> {
     return length
   }
 
-  /** Growing can't cause collisions, because items in different slots are also in different slots in a larger table. */
+  /**
+   * Moves the items to a larger table. This can't cause collisions, because items that were in different slots stay in
+   * different slots.
+   */
   #resize(length: number): void {
     crossings.minSerialSlots++
     const slots = emptySlots<T>(length)

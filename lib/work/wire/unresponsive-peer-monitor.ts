@@ -3,19 +3,19 @@ import type { PeerPort } from '../../peer/port.js'
 /** How long calls keep waiting for a peer that is continuously unresponsive. */
 export const maxSilenceMs = 300_000
 /**
- * How long to wait for an unresponsive peer that has no known calls. A blocked peer may still have results to read or a
- * call to send.
+ * How long to keep the connection to an unresponsive peer that has no known calls in flight. If its event loop is only
+ * blocked, it may still have results to read or a call to send.
  */
 const maxIdleSilenceMs = 60_000
 /**
- * The interval between checks grows from `minCheckIntervalMs` to `maxCheckIntervalMs`, because each check leaves a
- * connection in the accept queue of a blocked process.
+ * The interval between checks grows from `minCheckIntervalMs` to `maxCheckIntervalMs`. Checks are spaced out because
+ * each one opens a connection, which stays in the accept queue of a blocked process.
  */
 const minCheckIntervalMs = 1_000
 const maxCheckIntervalMs = 5_000
 /**
- * Frames are held for up to `maxFrameHoldMs` until their sender is listed as alive again. At most `maxHeldFrames`
- * frames are held.
+ * Frames from a peer that was declared dead are held back until it is marked as alive again, but for no longer than
+ * `maxFrameHoldMs`. At most `maxHeldFrames` frames are held.
  */
 const maxFrameHoldMs = 250
 const maxHeldFrames = 256

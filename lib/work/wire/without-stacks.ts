@@ -5,7 +5,10 @@
 import { inspect, types } from 'node:util'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 
-/** The highest allowed `maxPayloadBytes`. The code that sends the error applies the actual limit. */
+/**
+ * The size limit for encoding an error's `data` in order to inspect it. This is the highest allowed `maxPayloadBytes`,
+ * and the code that sends the error applies the actual limit.
+ */
 const maxDataBytes = 2 ** 30
 
 const stackFramePattern =
@@ -58,7 +61,10 @@ function removeStackEntries(entries: [unknown, unknown][]): [unknown, unknown][]
     .map(([key, item]) => [removeStacks(key), removeStacks(item)])
 }
 
-/** Also checks the content, because user data may have an unrelated field named `stack`. */
+/**
+ * Whether a property is a stack trace. Checks the value as well as the key, because user data may have an unrelated
+ * field named `stack`.
+ */
 function isStack(key: unknown, item: unknown): boolean {
   return key === 'stack' && typeof item === 'string' && stackFramePattern.test(item)
 }
@@ -69,8 +75,8 @@ export function inspectValue(value: unknown, withStack: boolean): string {
 }
 
 /**
- * Returns a version of the value in which `inspect` finds no stack traces. If necessary, it copies the part that
- * `inspect` displays.
+ * Returns a version of the value for which `util.inspect` prints no stack traces. If necessary, this is a copy of the
+ * part that `inspect` displays.
  */
 function toPrintable(value: unknown, depth: number): unknown {
   if (!isObject(value) || ArrayBuffer.isView(value)) return value

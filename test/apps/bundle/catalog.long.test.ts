@@ -1,4 +1,4 @@
-/** Tests deploys through the CLI to hosts that fail, restart or join late. */
+/** Tests deploying apps to hosts that fail, restart or join late. */
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'

@@ -23,8 +23,8 @@ interface Depot {
 }
 
 /**
- * Creates a peer with a store and a `Distribution`. The distribution isn't opened, so that a test can serve a fake one
- * instead.
+ * Creates a peer with a version store and an `AppDistributor`. The distributor isn't opened, so that a test can replace
+ * its service with a fake.
  */
 async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Promise<Depot> {
   const peer = await served(t, {}, seeds)
@@ -54,7 +54,8 @@ async function stocked(
 const never = new AbortController().signal
 
 long('an archive reaches eight peers although the first one sends only two copies', async (t) => {
-  // Long enough that no peer's cooldown expires during the test, even on a busy machine.
+  // A peer pauses its uploads for this cooldown after sending two copies. It is long enough that it never expires
+  // during the test, even on a busy machine.
   const restMs = 600_000
   const { first, kept, archive } = await stocked(t, 2 << 20, restMs)
   first.supply.open()

@@ -173,8 +173,8 @@ t.test('preserves dependency resolution for packages in a pnpm store, even with 
 })
 
 /**
- * Unusual file names that frameworks and editors use. `local` adds names that don't work on every platform, such as
- * Windows.
+ * `portable` has unusual file names that frameworks and editors use. `local` has names that are invalid on some
+ * platforms, such as Windows.
  */
 const portable = ['@lib/helper.js', '@x.js', '[id].js', '+page.js', '$schema.js', '(group)/page.js', '#x.js', ' x', 'ü']
 const local = [

@@ -25,8 +25,8 @@ const sources = {
 const onLinux = { skip: process.platform !== 'linux' }
 
 /**
- * Starts a process that claims an archive and writes an unfinished file. `held()` reports whether each of the two files
- * still exists.
+ * Starts a process that claims an archive in the store, and leaves a partially written temporary file. `held()` reports
+ * whether each of the two files still exists.
  */
 async function hostIn(t: Test, store: string, source: string) {
   await sweep(store)

@@ -112,7 +112,7 @@ t.test('open() removes files left by a crash, but keeps archives that a manifest
   await mkdir(join(folder, 'manifests', 'zoo', 'folder.json'))
   await writeFile(join(folder, 'manifests', 'stray'), 'x')
   await writeFile(join(folder, 'manifests', 'zoo', '7.json'), '{"text":"{')
-  // Simulates one start without the deploy key.
+  // Simulates a host that starts without the deploy key, and therefore trusts none of the stored versions.
   const strict = await storeIn(folder, () => false, new ManifestVerifier([], 'telepathine'))
   t.strictSame(strict.all, [])
   const again = await storeIn(folder)

@@ -1,4 +1,4 @@
-/** Tests how the shim matches the messages of real programs to their tasks. */
+/** Tests how an app's process matches each outgoing message to the task that it responds to, using real programs. */
 import t, { type Test } from 'tap'
 import { isAlive } from '../../cli/fixtures/demo.js'
 import { Script, scriptFile, entryPointUrl } from '../../fixtures/script.js'
@@ -11,7 +11,7 @@ t.jobs = 4
 
 const uncertain = /zoo\/w sent a message that cannot be matched to a task: export the handler/
 
-/** Source that collects `size` tasks, then responds to them in reverse order. */
+/** App source code that collects `size` tasks, then responds to them in reverse order. */
 const reversing = `const batch = []
 const take = (task, send) => {
   batch.unshift(task)
@@ -24,8 +24,8 @@ const inChild = JSON.stringify(`${reversing}
 process.on('message', (task) => take(task, (id) => process.send(id)))`)
 
 /**
- * Programs in which `submit(task)` eventually calls `done(id)` in the async context of the first task, whichever task
- * the result belongs to.
+ * App source code in which tasks share a resource. `submit(task)` eventually calls `done(id)`, but always in the async
+ * context of the first task, even if the result is for another task.
  */
 const carriers = {
   'a thread': `let thread
@@ -76,7 +76,7 @@ const named = `const replies = new Map()
   process.on('message', (task) => { replies.set(task.id, process.send.forTask()); submit(task) })`
 
 for (const [name, carrier] of Object.entries(carriers)) {
-  // The shim can't detect that tasks share an in-memory queue.
+  // The app's process can't detect that tasks share an in-memory queue, so this test skips that case.
   if (!name.includes('queue')) {
     t.test(`tasks that share ${name} fail instead of receiving each other's responses`, async (t) => {
       const { ask, printed } = await running(t, `${carrier}\n${plain}`)
@@ -389,8 +389,8 @@ t.test('uses a declared handler even if it is frozen and has three parameters', 
 })
 
 /**
- * Source of an app that exits normally after SIGTERM. Its child process prints a line once the app has exited, and has
- * to be killed.
+ * Source of an app that exits normally after SIGTERM. It spawns a child process that prints a line after the app has
+ * exited, and ignores SIGTERM.
  */
 const polite = `const code = \`process.on('SIGTERM', () => {}); setInterval(() => {}, 1000); console.log(process.pid)
     process.stdout.on('error', () => {})

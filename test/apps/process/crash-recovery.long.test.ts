@@ -28,8 +28,8 @@ const when = (test, act) => test() ? act() : setTimeout(when, 5, test, act)
 `
 
 /**
- * Creates a peer with a queue and a host for an app that runs its jobs. `beginnings(n)` counts how often job `n` was
- * started.
+ * Creates a peer with a job queue, and an `AppHost` that runs `program` to process the jobs. `beginnings(n)` counts how
+ * many times job `n` was started.
  */
 async function atWork(t: Test, program: string) {
   const folder = await tempFolder(t)

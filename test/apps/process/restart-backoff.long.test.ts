@@ -1,4 +1,4 @@
-/** Tests which startup failures a slot retries. */
+/** Tests which startup failures an `AppSupervisor` retries. */
 import { once } from 'node:events'
 import { rm } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'

@@ -147,7 +147,7 @@ t.test('a listener receives tasks only after its module has finished loading', a
 })
 
 t.test('a listener gets tasks despite an endless top-level await, and without delay after a crash', async (t) => {
-  // The clock runs 100 times faster in the first process, and is frozen in the second.
+  // `performance.now()` runs 100 times faster in the app's first process, and is frozen after the restart.
   const program = `const now = performance.now.bind(performance)
     const fs = await import('node:fs')
     const pace = fs.existsSync('ran') ? 0 : 100
@@ -224,7 +224,7 @@ t.test('a handler skips queued tasks that were cancelled while it was blocked', 
   t.equal(await ask(folder), 3)
 })
 
-/** Like `blocking`, but first announces the task by creating `<file>.started`. */
+/** Like `blocking`, but first creates `<file>.started` to show that the task has started. */
 const announcing = `${blocking}
 const run = ({ file }) => (require('fs').writeFileSync(file + '.started', ''), block(file))`
 

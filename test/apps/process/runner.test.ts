@@ -299,8 +299,8 @@ long('truncates a long line and forwards a burst of broadcasts', async (t) => {
   await runner.run({ prints: 64 }, task())
   await runner.run({ chats: 300 }, task())
   await until(() => news.length >= 300)
-  // This response proves that all earlier messages were delivered. An app that is stopped while it is still sending
-  // would print an error.
+  // Runs one more task, whose response shows that all earlier messages were delivered. Otherwise the app could be
+  // stopped while it is still sending, and would print an error.
   await runner.run({}, task())
   await runner.stop()
   await until(() => printed.length > 0)

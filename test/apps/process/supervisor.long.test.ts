@@ -1,4 +1,4 @@
-/** Tests when a new version replaces the old one, and where the tasks of a blocked app wait. */
+/** Tests when a new version of an app replaces the running one. */
 import { once } from 'node:events'
 import { rm, symlink } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
@@ -48,7 +48,10 @@ t.test('a version that never accepts tasks replaces the old one after the handof
 const open = 'setInterval(() => {}, 1000)'
 const idle = `${open}; module.exports = (task) => task`
 
-/** A clock that makes the handoff timeout expire immediately. */
+/**
+ * A clock that expires the handoff timeout immediately, so that the supervisor doesn't wait for a new version to accept
+ * tasks.
+ */
 const impatient: typeof clock = { ...clock, after: (ms, run) => clock.after(ms === handoffTimeoutMs ? 1 : ms, run) }
 
 for (const [kind, file, program, error] of [

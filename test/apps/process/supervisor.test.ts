@@ -33,7 +33,7 @@ t.test("never reports the old version's status as the result of a new deploy", a
   await stands(({ state }) => state === 'failed')
   t.match(slot.standing, { order: bad.order, error: /bad/, tried: true, version: 1 })
   t.match(await ask(), { pid: before?.pid }, 'it still runs')
-  // Waits until the exit is detected, because a task sent before then would be lost too.
+  // Waits for this task to fail, which shows that the exit was detected. A task sent before then would also be lost.
   const lost = t.rejects(ask('say nothing'), { code: 'ERR_PEER_LOST' })
   process.kill(before?.pid as number, 'SIGKILL')
   await lost

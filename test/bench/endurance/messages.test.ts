@@ -2,8 +2,8 @@ import t from 'tap'
 import { type Incarnation, MessageModel } from '../../../bench/endurance/messages.js'
 
 /**
- * Checks a joining peer that receives the event numbers in `heard`. The sender publishes one event per second, from 1 s
- * to 40 s, each with a TTL of 20 s.
+ * Runs the message model on a joining peer that receives the event numbers in `heard`, and returns the number of
+ * violations and allowed gaps. The sender publishes one event per second, from 1 s to 40 s, each with a TTL of 20 s.
  */
 function judge(heard: number[], startedAt = 25_000, joinedAt = startedAt + 500) {
   const saidAt = Array.from({ length: 40 }, (_, i) => (i + 1) * 1_000)

@@ -43,7 +43,10 @@ t.test('figures have three significant digits, and only the full results show ra
   t.match(updateReadmeResults(readme, { events: { ...origin, figure } }), '| 232,000/s | NATS: 0.440/s |')
 })
 
-/** Renders the page for a run in which telepathine takes `ms` in every row, and each alternative takes 2 ms. */
+/**
+ * Renders the results page for a run in which telepathine takes `ms` in every benchmark, and each competing system
+ * takes 2 ms.
+ */
 function pageAt(ms: number): string {
   const all = rows.map(({ id, rival }): [string, Result] => [
     id,

@@ -133,8 +133,8 @@ t.test('rejects a peer with another key, and both peers report it', async (t) =>
     })
   const [a, b] = [await peer(port, 'a'.repeat(43)), await peer(port + 1, `b${'a'.repeat(42)}`, `:${port}`)]
   await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr))
-  // Datagrams may be rejected before the connection is. The first rejection gets its own line, and this line counts the
-  // rest.
+  // Datagrams may be rejected before the TCP connection is. In that case the first rejection is logged separately, and
+  // the line that is matched here may end with a count of additional rejections.
   t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common( \(and \d+ more\))?$/m)
 })
 
@@ -213,7 +213,8 @@ for (const [setting, flags, env, expectedShares] of [
         const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
         const script = new Script(t, 'lib/cli/main.ts', args, env)
         t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
-        // The API also accepts increments before the peer has joined, and those create a new share.
+        // Wait until the peer has joined, because the HTTP API also accepts increments before then, and those would
+        // create a new counter share.
         await until(async () => (await ask(peer, '/readyz')).status === 200)
         return script
       }

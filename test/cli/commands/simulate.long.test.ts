@@ -77,7 +77,7 @@ for (const [args, said] of [
 }
 
 t.test('respawns itself only once, even if the heap limit stays too low', async (t) => {
-  // A third process would exit with code 3, which prevents an endless chain.
+  // The preload script makes a third process exit with code 3, so that a bug can't cause endless respawning.
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()
     if (require('node:worker_threads').isMainThread && (process.env.CHAIN += '.').length > 2) process.exit(3)`

@@ -40,7 +40,7 @@ async function stallingPeer(t: Test, stallsAt: string) {
   return { address, stalled: stalled.promise }
 }
 
-/** Stops reading stdout, and resolves once output has piled up. */
+/** Stops reading the command's stdout, and resolves once unread output is buffered. */
 async function stallReader({ child: { stdout } }: Script): Promise<void> {
   stdout?.pause()
   await until(() => (stdout?.readableLength ?? 0) > 0)
@@ -138,7 +138,7 @@ t.test('a command that fails still gives a slow reader all of its output', posix
   const script = new Script(t, main, ['hear', address])
   script.child.stdout?.pause()
   await script.prints(() => script.stderr.includes('has stopped'))
-  // Run a command that takes longer than a failed command waits before it exits.
+  // Let time pass by running another command, which takes longer than the failed command's exit delay.
   await telepathine(t, ['stop', (await stallingPeer(t, 'GET /apps')).address, 'a/b', '--timeout', '2'])
   script.child.stdout?.resume()
   t.equal(await script.ended, 1)

@@ -15,7 +15,7 @@ t.setTimeout(fileTimeoutMs)
 const main = 'lib/cli/main.ts'
 const linux = { skip: process.platform !== 'linux' && 'needs /dev/full and ulimit' }
 const toFullDisk = ['sh', '-c', 'exec "$@" >/dev/full', 'sh']
-/** A file size limit simulates a full disk. It is large enough for the transpiler's cache. */
+/** A file size limit that simulates a full disk. The limit still leaves room for the transpiler's cache files. */
 const limitBytes = 4 << 20
 const toLimitedFile = (file: string) => ['sh', '-c', `ulimit -f ${limitBytes / 512}; exec "$@" >>"$0"`, file]
 
@@ -25,7 +25,10 @@ async function seedPeer(t: Test): Promise<Telepathine> {
   return peer
 }
 
-/** Starts an agent. `log` makes it write to both streams, and resolves to the size of its stdout backlog. */
+/**
+ * Starts an agent. The returned `log` function makes the agent write to stdout and stderr, and resolves to the number
+ * of bytes buffered in its stdout.
+ */
 async function loggingAgent(t: Test, through: string[] = []) {
   const [folder, peer] = await Promise.all([socketFolder(t), seedPeer(t)])
   await mkdir(join(folder, 'actors'))

@@ -4,8 +4,8 @@ import { Semaphore } from '../../../lib/common/async/semaphore.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 
 /**
- * Requests the semaphore once for each weight. `end` finishes one holder, and returns the indexes of all holders that
- * have started.
+ * Queues one task on the semaphore for each weight. The returned `end(index)` finishes a task, and resolves to the
+ * indexes of all tasks that have started.
  */
 function holders(semaphore: Semaphore, weights: number[]) {
   const begun: number[] = []

@@ -28,7 +28,7 @@ t.test('within() settles on a result, error, timeout or abort, and removes its t
     if (end === 'result') step.resolve(7)
     else if (end === 'time') timers.fire()
     else if (end === 'signal') abort.abort()
-    // If the wait has already settled, this must not cause an unhandled rejection.
+    // If `raceTimeout()` has already settled, this must not cause an unhandled rejection.
     step.reject('no')
     t.equal(await waiting, expected, `${end}`)
     t.strictSame([timers.size, getEventListeners(abort.signal, 'abort')], [0, []])

@@ -132,7 +132,7 @@ t.test('many references to one large value are rejected before encoding', async 
     new RegExp(large),
     Object.assign(new Reported(), { json: large }),
   ]
-  // Only the early check says "more than". After encoding, the error would give the exact size.
+  // Only the size check before encoding says "more than". The check after encoding would give the exact size.
   const early = { code: 'ERR_TOO_LARGE', message: /^value is more than/ }
   for (const part of parts)
     t.throws(

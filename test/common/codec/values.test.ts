@@ -240,7 +240,7 @@ t.test('rejects wrong lengths, deep nesting, unknown extensions and trailing byt
     [0x01, 0x02],
     [0xa5, 0x61],
     Array.from({ length: 200 }, () => 0x91),
-    // Records, references and bundled strings, which the decoder supports but this library doesn't use.
+    // msgpackr extensions that this library doesn't use: records, references and bundled strings.
     [0xd4, 0x72, 0x40, 0x91, 0xa1, 0x61, 0x01],
     [0xd6, 0x69, 0, 0, 0, 1, 0x90],
     [0xd6, 0x70, 0, 0, 0, 1],

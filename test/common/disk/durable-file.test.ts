@@ -7,7 +7,7 @@ import t, { type Test } from 'tap'
 import { createDurableFile } from '../../../lib/common/disk/durable-file.js'
 import { isWindows } from '../../fixtures/platform.js'
 
-/** Stubs `open` to return file handles on which the given methods reject. */
+/** Stubs `open()` from node:fs/promises so that the given methods of its file handles reject. */
 function openWithout(t: Test, ...methods: (keyof FileHandle)[]) {
   const { open } = files
   const opened = stub(files, 'open').callsFake(async (...values) => {

@@ -28,7 +28,10 @@ const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).s
 
 type Verifier = typeof ManifestVerifier
 
-/** Whether the formats added in 1.1.0 are absent from the queue, used by the reading release, or ignored by it. */
+/**
+ * How a test treats the queue features added in 1.1.0: they are `absent` from the stored queue, `used` by the release
+ * that reads it, or `ignored` by that release.
+ */
 type Additions = 'absent' | 'used' | 'ignored'
 
 /** Opens a queue written by `fixtures/queue-writer.ts`, checks its stored outcomes, and runs its remaining jobs. */
@@ -73,7 +76,7 @@ async function finishJobs(
   return work
 }
 
-/** Checks the formats added in 1.2.0: entity state, and a schedule with an ID. */
+/** Checks that the data types added in 1.2.0 can be read: entity state, and a schedule with an ID. */
 async function findEntityAndSchedule(t: Test, work: telepathineWork.Dispatcher): Promise<void> {
   const Room = defineEntity('room', { state: (): string[] => [], methods: { posts: (room) => room.state } })
   t.strictSame(await new Entities(work, Room).get('tea').posts(), ['hello'])
@@ -81,7 +84,10 @@ async function findEntityAndSchedule(t: Test, work: telepathineWork.Dispatcher):
   t.match(schedule, { name: 'weekly', when: '0 8 * * MON', isPaused: true })
 }
 
-/** Checks and then clears a queue's locks, schedules, paused job names, rate limits and jobs in format version 2. */
+/**
+ * Checks that the queue features added in 1.1.0 can be read and used: locks, schedules, paused job names, rate limits,
+ * and jobs in format version 2. Leaves no jobs in the queue.
+ */
 async function useAdditions(
   t: Test,
   work: telepathineWork.Dispatcher,
@@ -90,7 +96,8 @@ async function useAdditions(
 ): Promise<void> {
   const outcomeOf = (name: string): Promise<unknown> => work.outcome(token(name), { timeout: 20_000 })
   const infoOf = async (name: string): Promise<unknown> => (await work.queues()).find((info) => info.name === name)
-  // The writer's clock was ahead, so the new fencing tokens are higher only if the stored ones were read.
+  // The process that wrote this queue had a clock that was ahead. New fencing tokens can therefore be higher than the
+  // old ones only if the stored tokens were read.
   for (const name of ['released', 'held']) {
     t.ok(await queue.lock(name, (hold) => hold.token > Number(token(`${name}Lock`))), `token of the ${name} lock`)
   }
@@ -107,8 +114,8 @@ async function useAdditions(
   await t.rejects(outcomeOf('timed'), { code: 'ERR_HANDLER', message: 'the attempt took longer than 1 ms' })
   t.match(await work.dead('timed'), [{ token: token('timed') }])
   t.equal(await outcomeOf('before'), 'before')
-  // Serve these jobs only now, because an old job that is picked up before its dependency finishes is postponed for a
-  // long time.
+  // Start this worker only after the `before` job has finished. If a job with an old enqueue time is picked up before
+  // its dependency finishes, it is postponed for a long time.
   work.serve('after', (input) => input, { durable: true })
   t.equal(await outcomeOf('after'), 'after')
   await t.rejects(outcomeOf('afterFailure'), { message: new RegExp(token('timed')) })

@@ -41,7 +41,10 @@ t.test('tables are not checked outside self-check mode', async (t) => {
   t.equal(checkedItems(10_000), 0)
 })
 
-/** Each function corrupts a data structure, and returns a function that makes a valid change to it. */
+/**
+ * For each invariant, a function that creates a data structure and corrupts it. It returns a function that makes a
+ * valid change, which triggers the self-check.
+ */
 const damages: Record<string, () => (i: number) => unknown> = {
   'the versions of a log rise': () => {
     const table = new KeyTable(new Expiry(), owner, 1, false)

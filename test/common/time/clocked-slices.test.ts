@@ -5,8 +5,8 @@ import { ClockedSlices } from '../../../lib/common/time/clocked-slices.js'
 const all = Array.from({ length: 600 }, (_, i) => i)
 
 /**
- * Creates a `ClockedSlices` with a manual scheduler. `counts` runs every scheduled slice, and resolves to the number of
- * finished steps before the first slice and after each one.
+ * Creates a `ClockedSlices` with a manual scheduler. The returned `counts()` runs the scheduled slices one by one, and
+ * resolves to the number of finished steps at the start and after each slice.
  */
 function sample() {
   const [waiting, done] = [[] as (() => void)[], [] as number[]]

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { TimerCoalescer } from '../../../lib/common/time/timer-coalescer.js'
 
-/** Creates a `TimerCoalescer` with a fake clock that only `pass` advances. */
+/** Creates a `TimerCoalescer` with a fake clock. The returned `pass()` advances the clock and simulates heartbeats. */
 function setUp() {
   let now = 0
   let timersSet = 0

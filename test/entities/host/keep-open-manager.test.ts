@@ -13,7 +13,7 @@ long('reopening keepOpen entities on a slow engine repeats no listing and starve
   const values = cluster.valuesOf(peer)
   let [last, unanswered, most] = [Promise.resolve(), 0, 0]
   const lists: string[] = []
-  // Serve requests sequentially at 100 per second, except for leases, which bypass that queue.
+  // Simulate a slow engine that handles one request at a time, at 100 per second. Lease requests aren't delayed.
   for (const name of ['get', 'replace', 'keys'] as const) {
     const call = values[name].bind(values) as (group: string, ...rest: unknown[]) => Promise<never>
     values[name] = async (group: string, ...rest: unknown[]) => {

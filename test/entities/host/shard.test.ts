@@ -44,7 +44,7 @@ t.test('only keepOpen entities are reopened after all processes were killed', as
   cluster.sim.crash(1)
   cluster.log.length = 0
   cluster.install(cluster.sim.restart(0))
-  // The restarted peer doesn't know the other one, so it waits for that peer's 5 s lease to expire.
+  // The restarted peer doesn't know that the other peer has crashed, so it waits for that peer's 5 s lease to expire.
   await cluster.sim.run(9_000)
   t.strictSame(
     cluster.log.toSorted(),

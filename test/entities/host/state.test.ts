@@ -188,8 +188,8 @@ t.test('limits the size of the results that wait for one write', async (t) => {
 })
 
 /**
- * Creates an entity whose method runs the source code `own`, then runs `code` as a callback in the async context of an
- * older connection.
+ * Creates an entity whose `run` method evaluates two snippets of JavaScript: `own` in the method's async context, and
+ * then `code` in an unrelated one, like a callback from a connection that was opened earlier.
  */
 async function withCallback() {
   const connection = new AsyncResource('connection')

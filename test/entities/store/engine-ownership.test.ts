@@ -14,8 +14,8 @@ function stateOf(n: number): StoredState {
 }
 
 /**
- * Creates successive owners of one shard that all consider their leases valid, as when a firewall's refused connections
- * make an earlier owner look dead.
+ * Creates a shard, with a `take` function that gives it a new owner. Earlier owners still consider their leases valid,
+ * as happens when a firewall refuses connections and makes a live owner look dead.
  */
 async function shard() {
   const queue = await openQueue('memory:')

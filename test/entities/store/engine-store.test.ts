@@ -4,8 +4,8 @@ import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
 import { long } from '../../fixtures/long.js'
 
 /**
- * Creates three peers with a short lease, and a counter whose value is 1. `tea` calls it from a peer that isn't the
- * owner.
+ * Creates three peers with a short lease, and a counter entity whose value is 1. The returned `tea` stub calls that
+ * entity from a peer that isn't its owner.
  */
 async function owned(entities: EntitiesOptions = { leaseMS: 1_000 }) {
   const cluster = await Cluster.of(counter, { entities })

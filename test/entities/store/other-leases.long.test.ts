@@ -17,7 +17,11 @@ t.jobs = 4
 
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: (entity) => ++entity.state.n } })
 
-/** @param options set `bind` to simulate a container's separate network */
+/**
+ * Starts a peer that hosts counter entities.
+ *
+ * @param options the peer's options. Set `bind` to simulate a container's separate network.
+ */
 async function host(
   t: Test,
   where: string | Queue,

@@ -50,7 +50,7 @@ t.test('a joining peer downloads each key only once if its link slows down durin
   newcomer.know('*', () => count++)
   const countOnJoining = newcomer.joined().then(() => count)
   throttle(sim, [4], 10_000_000)
-  // The first two windows hold about 270 keys, and the third covers the rest.
+  // The first two pull responses (windows) hold about 270 keys, and the third covers the rest.
   for (let step = 0; step < 4_000; step++) if (count < 275) await sim.run(0.25)
   t.ok(count >= 275 && count < 500, `${count} keys arrived over the fast link`)
   throttle(sim, [4], 20_000)
@@ -99,7 +99,8 @@ t.test("a seed that responds late pulls a founder's writes, even though the foun
   sim.heal()
   await runUntil(sim, () => sim.peers[0]!.getRemote(newcomer.name, 'k99') !== undefined)
   const sent = (kind: string): number => arrivals.bytes({ peer: newcomer.name, kind })
-  // Until the founder knows the seed, it pushes only enough to fill the connection once.
+  // The new peer has founded its own cluster. Until it knows the seed, it pushes only enough to fill the connection
+  // once.
   t.ok(sent('delta') < 256 << 10 && sent('part') > 700_000, `${sent('delta')} bytes unasked, ${sent('part')} pulled`)
 })
 
@@ -356,7 +357,7 @@ long('a join waits for a large value as long as its parts keep arriving', async 
 })
 
 long('a large value arrives even if all of its sources stall repeatedly', async (t) => {
-  // With infrequent heartbeats, the stalls are too short for a source to be declared dead.
+  // With infrequent heartbeats, the stalls are too short for a peer to be declared dead.
   const sim = await formed(t, { peers: 2, options: { heartbeatIntervalMS: 3_000 } })
   const owner = sim.peers[0]!
   owner.set('large', text(600_000))

@@ -3,7 +3,7 @@ import { Cluster } from '../fixtures/cluster.js'
 
 const logBytes = 50_000
 
-/** Creates a joining peer with a large log, and a partner with an open connection to it. */
+/** Creates a joining peer with a large log, and a second peer (`partner`) with an open connection to it. */
 function setting() {
   const cluster = new Cluster()
   const { now } = cluster
@@ -12,7 +12,7 @@ function setting() {
   for (let i = 0; i < 10; i++) peer.set(`k${i}`, 'x'.repeat(logBytes / 10))
   const partner = cluster.add()
   gossip.connections.linkUp(partner.name, now)
-  /** Delivers the partner's first request, and returns whether the response contains the whole log. */
+  /** Delivers the second peer's first request, and returns whether the response contains the whole log. */
   const isPushed = (incarnation = 1): boolean => {
     const asker = cluster.add({}, partner.name).gossip
     asker.start(partner.name, incarnation, now)

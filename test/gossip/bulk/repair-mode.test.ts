@@ -9,7 +9,7 @@ import { bytesOf, Home, nameOf, type Speaker } from '../fixtures/members.js'
 const offer = { kind: 'offer' }
 const push = (extent: string) => ({ kind: 'push', extent })
 
-/** Creates a source with two large log entries, and a receiver that supports pulls and has neither entry. */
+/** Creates a sender with two large log entries, and a receiver that supports pulls and has neither entry. */
 function setting() {
   const { memberList } = new Home()
   const self = memberList.self as Speaker

@@ -12,7 +12,7 @@ const text = 'x'.repeat(1_000)
 const size = 4
 const lastWithoutPulls = releases.find(({ version }) => version === '1.6.0')!
 
-/** Tracks which events from one incarnation a peer has received or reported as missed. */
+/** Tracks which events from one incarnation of a sender a peer has received or reported as missed. */
 class Account {
   #from = Infinity
   #last = 0
@@ -20,7 +20,7 @@ class Account {
   /** Number of events after `from` that were neither received nor reported as missed. */
   silent = 0
 
-  /** Requires the peer to account for every event after serial number `from`. */
+  /** From now on, the peer must receive or report as missed every event after serial number `from`. */
   begin(from: number): void {
     this.#from = from
   }
@@ -46,7 +46,7 @@ t.test('an overloaded rolling upgrade from the last release without pulls loses 
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
   throttle(sim, range(size), 100_000)
   const said = range(size).map(() => 0)
-  /** Accounts for the current incarnations, indexed by receiver and then by sender. */
+  /** The event trackers for the current incarnations, indexed by receiver and then by sender. */
   const accounts = range(size).map(() => range(size).map(() => new Account()))
   const all: Account[] = accounts.flat()
   for (const account of all) account.begin(0)
@@ -76,8 +76,8 @@ t.test('an overloaded rolling upgrade from the last release without pulls loses 
       all.push((accounts[index]![other] = new Account()), (accounts[other]![index] = new Account()))
     run(sim.restart(index), index)
     await sim.run(3_000)
-    // The first events between two peers can have a gap. With a peer on an earlier release, gaps remain possible for as
-    // long as it lags.
+    // Check only upgraded peers, and only from now on. Events can be lost without a report when two peers first meet,
+    // and for as long as a peer on an earlier release lags.
     for (const other of upgraded) {
       accounts[index]![other]!.begin(said[other]!)
       accounts[other]![index]!.begin(said[index])
@@ -205,8 +205,8 @@ for (const { name, last, isReplaced, scale } of endings) {
       before += (await overload(false, seed)).heard
       mixed += (await overload(true, seed)).heard
     }
-    // The margin allows for randomness in which duplicates fill the link. Pulls queued behind those duplicates would
-    // deliver only about half as many events.
+    // The 15% margin allows for random variation in the duplicate messages that fill the link. If pulls were queued
+    // behind those duplicates, only about half as many events would arrive.
     t.ok(mixed >= 0.85 * before, `the slow reader hears ${mixed} events against ${before}`)
 
     const { sim } = await overload(true, 0)

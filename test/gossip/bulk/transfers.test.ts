@@ -1,4 +1,4 @@
-/** Tests how a source handles pull requests that a well-behaved receiver would never send. */
+/** Tests how a peer handles pull requests that a well-behaved receiver would never send. */
 import t from 'tap'
 import { updateChecksum, initialChecksum } from '../../../lib/common/pure/hash.js'
 import { maxWindowBytes } from '../../../lib/gossip/bulk/window.js'
@@ -19,7 +19,10 @@ function source(sizes: readonly number[]) {
   const peer = cluster.add().start(1)
   const { gossip } = peer
   for (const [i, size] of sizes.entries()) peer.set(`k${i}`, 'x'.repeat(size))
-  /** Pulls the source's own log and returns the parts of the response. The connection never applies backpressure. */
+  /**
+   * Sends the peer a pull request for its own log, and returns the parts of the response. The connection never applies
+   * backpressure.
+   */
   const pull = ({ bytes = 16_384, from = 2, held = 0, logs = 1, via = 'stream' as 'stream' | 'datagram' }) => {
     const writer = new Writer()
     writeHeader(writer, Message.pull, tag, { name: stranger, incarnation: 1, beat: 1 })

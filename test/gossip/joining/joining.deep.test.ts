@@ -5,8 +5,8 @@ import { explore, rules, type Rules } from './fixtures/model.js'
 t.setTimeout(fileTimeoutMs)
 
 /**
- * Returns all seed layouts in which each peer lists any subset of the other two. The rules are symmetric, so layouts
- * that differ only in the numbering of peers are included once.
+ * Returns every seed configuration for three peers, where each peer's seeds are any subset of the other two. The rules
+ * are symmetric, so configurations that differ only in the numbering of peers are included once.
  */
 function layouts(): number[][] {
   const orders = [

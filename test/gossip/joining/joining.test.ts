@@ -253,7 +253,8 @@ t.test('a regular exchange with the seed during the transfer does not delay the 
   cluster.streamBytesPerMs = 1_000
   const late = join(cluster, seed)
   cluster.run(20)
-  // The seed responds with a request for this key, but without a log list.
+  // Trigger a routine exchange. The seed's response requests this key, but doesn't list the logs that a joining peer
+  // must copy.
   late.gossip.set('own', new Uint8Array(1), undefined, cluster.now)
   late.gossip.exchange(cluster.now)
   late.perform()

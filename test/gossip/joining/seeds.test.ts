@@ -33,12 +33,15 @@ function setting() {
     return dialled.splice(0)
   }
   const names = (end: number): string[] => dials(end).map(([, name]) => name)
-  /** Waits for the next dial to peer 1 and fails it. */
+  /** Advances time until peer 1 is dialed, and reports that dial as failed. */
   const refuse = (): void => {
     while (dials(world.now + 50).length === 0);
     seeds.onDialFailed(nameOf(1), world.now)
   }
-  /** Delivers a probe response from peer 1, and returns whether the peer was then reported as blocked. */
+  /**
+   * Delivers a datagram probe response from peer 1. Returns whether peer 1 was then reported as blocked, meaning
+   * reachable by datagram but not by connection.
+   */
   const respond = (): boolean => {
     seeds.consumeProbeResponse(1, undefined, 'datagram')
     return deps.effects.take().notices.some(({ kind }) => kind === 'rejected')

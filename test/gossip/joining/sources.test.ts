@@ -6,8 +6,8 @@ const text = (bytes: number): string => 'x'.repeat(bytes)
 const bytesPerMs = 100
 
 /**
- * Joins a peer over a slow link while peer 0 rewrites its keys or sends events. `load` is the fraction of the link's
- * bandwidth that those writes use.
+ * Adds a peer that joins over a slow link while peer 0 rewrites its keys or sends events. `load` is the fraction of the
+ * link's bandwidth that those writes use.
  */
 async function joinBusyWriter(t: Test, { seed = 1, keys = 200, bytes = 1_000, load = 0.2, sendsEvents = false }) {
   const sim = await formed(t, { peers: 2, seed, latencyMs: [18, 22] })

@@ -40,7 +40,7 @@ function digestsOf(cluster: Cluster, peer: Peer): { sentAt: number[]; losing: { 
   return { sentAt, losing }
 }
 
-/** Runs until a peer is in idle mode and has just completed an idle tick. */
+/** Runs until a peer is in idle mode, which means that its `rest()` fast path has just succeeded. */
 function untilResting(cluster: Cluster, peer: Peer): void {
   cluster.until(() => {
     const hasRested = peer.gossip.planWake() > cluster.now && peer.gossip.rest(cluster.now) !== undefined

@@ -43,8 +43,8 @@ t.test('heartbeats rotate among observers, but go to all eight while an older re
 })
 
 t.test("heartbeats rotate among observers even if a new peer's capabilities arrive late", async (t) => {
-  // With this much metadata, the introductions of two new peers fit in one datagram, but the second peer's capabilities
-  // don't.
+  // With this much metadata, one datagram can announce both new peers, but has no room for the second peer's
+  // capabilities.
   const cluster = new Cluster({ metadata: new Uint8Array(600) })
   cluster.delay = () => 40
   for (const count of [4, 2]) {
@@ -176,7 +176,7 @@ t.test('peers accept a reported death even if they know a later heartbeat than t
   const [victim, caller] = [ring[0]!, ring[7]!]
   cluster.cut(victim, caller)
   cluster.run(5_000)
-  // Only the caller detects the crash, and only the other peers receive this broadcast.
+  // Only `caller` detects the crash, and only the other peers receive this last broadcast.
   victim.set('k', '1')
   cluster.run(3)
   victim.up = false
@@ -218,7 +218,7 @@ t.test('a refutation clears a suspicion even if the peer already knew the refuti
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [suspect, other] = [ring[0]!, ring[7]!]
-  // Withhold messages from the other peer for a while, then deliver them in the worst order.
+  // Hold back the broadcasts to `other` for a while, then deliver them in the worst order.
   const held: Parameters<Peer['receive']>[] = []
   const receive = other.receive.bind(other)
   const accuser = ring[1]!
@@ -239,8 +239,8 @@ t.test('a refutation clears a suspicion even if the peer already knew the refuti
 })
 
 /**
- * Splits a cluster in half for ten seconds, during which each peer writes. Returns the bytes per peer that healing
- * takes.
+ * Splits a cluster in half for ten seconds, during which each peer writes. Returns the number of bytes sent per peer
+ * while the partition heals.
  */
 async function healingBytes(peers: number): Promise<number> {
   const sim = new Simulation({ peers })

@@ -22,8 +22,8 @@ const which = fc.constantFrom<0 | 1>(0, 1)
 const all = () => true
 
 /**
- * Counts how often each member receives a broadcast from `origin`, if each relay splits its arc using its own view of
- * the ring.
+ * Counts how often each member receives a broadcast from `origin`. Each relay splits its arc (the ring segment that it
+ * must cover) using its own view of the ring.
  */
 function broadcast(
   origin: Member,

@@ -8,9 +8,7 @@ import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 import { long } from '../../fixtures/long.js'
 
-/**
- * Returns the first byte after the header of each broadcast: 0 or 1 for the ring, or 2 if the message is not relayed.
- */
+/** Returns the routing byte of each broadcast: 0 or 1 for the ring that it is relayed on, or 2 if it is not relayed. */
 function routes(cluster: Cluster): number[] {
   return cluster.messages.flatMap(({ bytes }) => {
     const reader = new Reader(bytes)
@@ -136,7 +134,7 @@ long('a slow connection that keeps draining does not throttle the other peers', 
 })
 
 t.test('a death report reaches every peer even if most relays have crashed too', async (t) => {
-  // Without capabilities, all other entries are sent along the rings, as they are when an older release is present.
+  // Without capabilities, the peers behave like an older release, so ordinary entries are relayed along the rings.
   const cluster = Cluster.formed(40, { capabilities: undefined })
   t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 10)
 })
@@ -168,7 +166,7 @@ t.test('an oversized datagram from an earlier release is accepted and relayed ov
   const batch = cluster.messages.splice(0)[0]!.bytes
   const reader = new Reader(batch)
   readHeader(reader, clusterTag(defaultConfig.cluster))
-  // Extend the arc all the way around the ring, back to the writer.
+  // Rewrite the message so that the relay must cover the whole ring, all the way back to the writer.
   new DataView(batch.buffer).setUint32(reader.at + 1, writer.gossip.view.peer(writer.name)!.place)
   const datagram = new Uint8Array([...batch, 0, 0, 0, 0])
   new DataView(datagram.buffer).setUint32(batch.length, updateChecksum(initialChecksum, batch, 0, batch.length))

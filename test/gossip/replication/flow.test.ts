@@ -14,7 +14,10 @@ const rateFirst = 128 << 20
 
 const mega = 1 << 20
 
-/** Returns flow control for a peer that has been sending at `bytesPerSecond`. Version 2 is 1.5 seconds old at `now`. */
+/**
+ * Returns a `FlowControl` for a writer that has been sending at `bytesPerSecond`. Version 2 of its log was sent 1.5
+ * seconds before `now`.
+ */
 const sending = (bytesPerSecond: number, now = 10_000): FlowControl => {
   const flow = new FlowControl()
   flow.recordSentVersion(1, now - 3_000)
@@ -23,12 +26,12 @@ const sending = (bytesPerSecond: number, now = 10_000): FlowControl => {
   return flow
 }
 
-/** Reports twice, half a second apart, that `partners` are missing everything after version 1. */
+/** Records two receipts from each reader in `partners`, half a second apart, that acknowledge only version 1. */
 const hearsBehind = (flow: FlowControl, partners: readonly string[], now = 10_000): void => {
   for (const at of [now, now + 500]) for (const partner of partners) flow.recordReceipt(partner, 1, at)
 }
 
-/** Returns flow control whose rate was cut at about time 0, to three quarters of `bytesPerSecond`. */
+/** Returns a `FlowControl` whose rate limit was cut at about time 0, to three quarters of `bytesPerSecond`. */
 const slowed = (bytesPerSecond: number): FlowControl => {
   const flow = sending(bytesPerSecond * Math.exp(0.25), -500)
   hearsBehind(flow, ['a'], -500)

@@ -89,8 +89,8 @@ async function tickBesideMap(t: Test, { peers, bytesPerSecond, entries, ticks }:
 }
 
 /**
- * `copied` is the minimum number of map entries that must arrive. The link can't carry a whole burst before the
- * shutdown ends.
+ * Scenarios in which all peers but the slow reader stop together. `copied` is the minimum number of map entries that
+ * must arrive, because the link can't carry a whole burst before the shutdown ends.
  */
 const jointStops = {
   'a burst of small entries': { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 1e3, first: 1e3 }, copied: 350 },
@@ -165,8 +165,8 @@ long('a map is repaired while a long log of events is being pulled', async (t) =
 })
 
 /**
- * Creates 100 members that are behind in every receipt. `lacksSince` returns the time of the oldest write that they are
- * missing.
+ * Creates 100 members whose receipts always show that they are lagging. `lacksSince` returns the time of the oldest
+ * write that they are missing.
  */
 function behindMembers(lacksSince: (now: number) => number) {
   const members = range(100).map((i) => ({

@@ -15,7 +15,7 @@ const move = (summary: Summary, member: Member, version: number): void => {
   summary.invalidate(member)
 }
 
-/** Returns the summary of three members with the given versions. */
+/** Returns the summary (the state checksum) of three members with the given log versions. */
 const numberOf = (versions: readonly number[]): number => {
   const summary = new Summary()
   trio().forEach((member, i) => move(summary, member, versions[i] ?? 0))

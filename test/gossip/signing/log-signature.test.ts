@@ -18,7 +18,7 @@ import { long } from '../../fixtures/long.js'
 const now = 1_600
 const [nameOfOwner, nameOfHostile] = [nameOf(0), nameOf(1)]
 
-/** Presents the owner's certificate, but signs with its own key. */
+/** A signature provider that presents the log owner's certificate, but signs with its own key. */
 class Impostor extends VirtualSignatureProvider {
   override signer(): Signer {
     return { ...super.signer(), certificate: bytesOf(nameOfOwner) }
@@ -26,8 +26,8 @@ class Impostor extends VirtualSignatureProvider {
 }
 
 /**
- * A log owner, a hostile and an honest replica of its log, and a new peer that knows nobody. If `signed` is true, they
- * all have certificates.
+ * Four peers: a log's owner, a hostile peer and an honest peer that both replicate the log, and a new peer that knows
+ * nobody. If `signed` is true, they all have certificates.
  */
 class Scene {
   readonly owner: Owner
@@ -129,7 +129,8 @@ const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
     const { log } = scene.loot
     const write = log.writeRecords.bind(log)
-    // Omit all records except the newest. Its version is encoded relative to 5, so rewrite it to be relative to 0.
+    // Omit all records except the newest. That record's version is encoded as an offset from version 5, so rewrite it
+    // as an offset from 0.
     log.writeRecords = (writer, _from, ...rest) => {
       const records = new Writer()
       const to = write(records, 5, ...rest)
@@ -303,7 +304,8 @@ function repaired(
   }
   const rest = owner.deltaFor(holder.position, 10_000, true, now)
   if (rest !== undefined) holder.take(rest, now)
-  // Omit the GC version, because it is reported by the sender rather than the owner.
+  // Omit the version up to which tombstones were garbage-collected, because it comes from the sender rather than the
+  // owner.
   return { ...(picture(holder) as object), beat: 0, position: holder.position.max }
 }
 
@@ -321,8 +323,8 @@ long('flipping any single bit of a delta does not change the final state', async
 })
 
 t.test('a relay cannot change the kind or TTL of an entry', async (t) => {
-  // Each case has an offset from the end of the stored value, and the bits to flip there: they turn suspect into dead,
-  // or a minute into a year.
+  // Each case gives an offset from the end of the stored value, and the bits to flip there. The first case turns a
+  // suspicion into a death report, and the second turns a TTL of a minute into a year.
   for (const [what, back, change] of [
     ['kind', 4, Kind.suspect ^ Kind.dead],
     ['lifetime', 8, 8],

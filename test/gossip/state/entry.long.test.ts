@@ -20,7 +20,7 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
     const isNew = (index: number): boolean => release !== firstRelease || releaseOf(index, 0) !== released
     /** The events that each peer has received, indexed by peer. */
     const heard: string[][] = []
-    /** Each event that was sent, with the number of peers that had joined by then. */
+    /** Each event that was sent, with the number of peers in the cluster at that time. */
     const said: { readonly event: string; readonly present: number }[] = []
     /** When each peer's stall ends. A stalled peer can't send events. */
     const stalledUntil = new Map<number, number>()

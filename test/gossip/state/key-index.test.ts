@@ -53,7 +53,7 @@ t.test('a key above the limit is not found, and cannot be added', async (t) => {
 
 t.test('keys with colliding hashes remain distinct', async (t) => {
   const index = indexOf(0)
-  // Hashes have 30 bits, so about 18 pairs of these collide.
+  // Hashes have 30 bits, so about 18 pairs of these 200,000 keys collide.
   for (let i = 0; i < 200_000; i++) index.add(`key:${i}`)
   t.equal(index.size, 200_000)
 })

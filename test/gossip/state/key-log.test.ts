@@ -541,7 +541,7 @@ t.test('a resync', async (t) => {
     const [owner, other] = [new Held(), new Held()]
     owner.set('timed', '1', start + 160)
     owner.set('gone', '2')
-    // The entry arrived late, so it expires late here.
+    // The replica receives the entry 64 ms late, so it expires later there than on the owner.
     const writer = new Writer()
     owner.space.writeRecords(writer, 0, 1e6, false, start)
     other.space.readRecords(new Reader(writer.take()), 0, start + 64)
@@ -601,7 +601,7 @@ t.test('tombstones are retained while the log is being transferred, up to a time
   owner.set('a', '1')
   owner.set('b', '2')
   owner.delete('a')
-  /** Advances time while transfers keep renewing their hold on the tombstones. */
+  /** Advances time while simulating ongoing transfers, which keep postponing the garbage collection of tombstones. */
   const hold = (from: number, until: number): void => {
     for (let now = from; now < until; now += graceMs / 10) {
       owner.space.keyed.holdTombstones(now)

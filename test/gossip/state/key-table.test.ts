@@ -19,7 +19,10 @@ class Model {
   readonly table: KeyTable = new KeyTable(this.expiry, this, 7, false)
   readonly map = new Map<string, ReturnType<typeof fieldsOf>>()
   version = 0
-  /** Entries up to this version are unconfirmed. */
+  /**
+   * The version at the last simulated resync. Entries up to this version are unconfirmed, because they haven't been
+   * received again.
+   */
   resyncedAt = 0
 
   put(key: string, value: string, deadline: number): void {

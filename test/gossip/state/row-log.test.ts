@@ -13,7 +13,7 @@ function rowsOf(next: () => number): number[] {
 t.test('a removal moves few entries, and lookups and iteration stay correct during a sweep', async (t) => {
   overrideChecks(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
   const random = seededRandom(1)
-  /** The position of each row, in log order. In this test, an entry's version equals its row. */
+  /** Maps each row to its position in the log, in log order. In this test, an entry's version equals its row number. */
   const positions = new Map<number, number>()
   let moves = 0
   let allMoves = 0

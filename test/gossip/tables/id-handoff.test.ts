@@ -6,7 +6,7 @@ import { idFields, intercept, offerFrom, stepFrom, withSum } from '../fixtures/w
 
 const withOption = { counterHandoff: true }
 
-/** Writes a share under the peer's writer ID, and returns that ID. */
+/** Writes a counter share under the peer's writer ID, and returns that ID. */
 function add({ gossip }: Peer, now: number, stamp = 1): string {
   const id = gossip.writerIds.getOrAssignId()
   gossip.share(gossip.tables.open('C', 'views'), id, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, stamp), undefined, now)
@@ -29,7 +29,7 @@ function holders(cluster: Cluster, id: string): string[] {
   return cluster.peers.filter(({ gossip }) => gossip.writerIds.all.includes(id)).map(({ name }) => name)
 }
 
-/** Creates two peers, the second of which has written a share. */
+/** Creates two peers: `leaver`, which has written a counter share, and `heir`, which can inherit its writer ID. */
 function pair() {
   const cluster = Cluster.formed(2, withOption)
   const [heir, leaver] = cluster.peers as [Peer, Peer]
@@ -39,7 +39,7 @@ function pair() {
   return { cluster, heir, leaver, id }
 }
 
-/** Creates a cluster whose only running peer holds a spare ID. */
+/** Creates a cluster whose only running peer holds a spare writer ID, inherited from a peer that has left. */
 function withSpare() {
   const { cluster, heir, leaver, id } = pair()
   beginStop(cluster, leaver)()
@@ -142,7 +142,8 @@ t.test("a requested ID isn't used until its holder's tables have arrived", async
   let isBlocked = false
   intercept(joiner, Step.entries, () => (isBlocked ? 'drop' : undefined))
   intercept(holder, Step.wantsId, () => {
-    // The holder has a later share than the joining peer has copied, and no log carries it.
+    // Give `holder` a newer counter share than the joining peer has copied. The share is in no log, so only a table
+    // repair can deliver it.
     const [key, source] = [Buffer.from(id), Uint8Array.of(0, 0, 0, 0, 0, 0, 9, 0, 9)]
     const ranges = { key, keyStart: 0, keyEnd: key.length, source, start: 0, end: source.length }
     table.merge(
@@ -161,7 +162,8 @@ t.test("a requested ID isn't used if the repair is served by the holder's next i
   const { cluster, holder, id } = withSpare()
   const joiner = cluster.add()
   let successor: Peer | undefined
-  // The checksums differ, so the joining peer starts a repair, but the holder is replaced before it can respond.
+  // Make the checksums differ so that the joining peer starts a table repair, then restart `holder` before it can
+  // respond.
   intercept(holder, Step.wantsId, () => {
     holder.gossip.tables.checksums.update(1, 1, false, 1)
     cluster.after(0, () => {

@@ -81,7 +81,7 @@ long('a joining peer merges the same entries with and without a change listener'
 t.test('a joining peer distinguishes maps with similar names, including non-ASCII ones', async (t) => {
   const world = new World(1)
   const [a] = (await world.cluster(1)) as [Telepathine]
-  // The last name is the UTF-8 encoding of the previous one, read as Latin-1.
+  // The last name is the UTF-8 encoding of 'ö', misread as Latin-1.
   const names = ['m', 'mm', 'n', 'm', 'ö', 'Ã¶']
   for (let i = 0; i < 600; i++) {
     const key = i % 7 === 0 ? `ключ ${i}` : i === 1 ? 'm' : `key ${i}`

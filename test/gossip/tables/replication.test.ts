@@ -229,7 +229,7 @@ t.test('a repair succeeds even if each response from the source exceeds the init
     else sendFrame(to, [bytes])
     return 0
   }
-  // No log carries this write.
+  // Merge the write directly into the table, bypassing the log, so that only a table repair can deliver it.
   const { tables } = (getPeerPort(source).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
   const record = Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0, 7)
   tables.merge(tables.open('M', 'm'), createWrite(Uint8Array.of(0x6b), record, tables.self, Infinity), world.now)

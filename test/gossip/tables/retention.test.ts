@@ -4,7 +4,7 @@ import { KeyLog } from '../../../lib/gossip/state/key-log.js'
 import { TableReplication } from '../../../lib/gossip/tables/replication.js'
 import { RecordRetention } from '../../../lib/gossip/tables/retention.js'
 
-/** Adds `sharedBytes` of table records to a log at time 0, and returns the time at which they are dropped. */
+/** Adds `tableRecordBytes` of table records to a log at time 0, and returns the time at which they are dropped. */
 function droppedAt(tableRecordBytes: number, { isPulled = true, lastAppVersion = 0 } = {}): number {
   const retention = new RecordRetention(new Slices())
   let droppedVersion = 0

@@ -322,7 +322,7 @@ t.test('a hello or a history sample during a tick neither drops nor duplicates a
   const second = new FeedClient(t, a)
   await once(second.socket, 'open')
 
-  // Make the next tick read the new map and then pause before its second event loop iteration.
+  // Pause the feed's next update midway, after it has read the new map.
   const mapSizes = shared.mapSizes.bind(shared)
   shared.mapSizes = () => {
     held ??= []

@@ -3,7 +3,7 @@ import { MetricsHistory } from '../../../lib/http/live/history.js'
 import { sampleFields, maxSamples } from '../../../lib/http/live/protocol.js'
 import { fakePort } from './fixtures/port.js'
 
-/** Creates the history of a fake peer, along with that peer's traffic counters. */
+/** Creates a `MetricsHistory` for a fake peer, and returns it with that peer's traffic counters. */
 function historyFor() {
   const fake = fakePort({ 'a:1': {}, 'b:1': {} })
   const traffic = () => ({ messages: 0, bytes: 0 })

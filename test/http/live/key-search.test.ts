@@ -82,7 +82,8 @@ t.test('a search with more matches than rows recounts them once after changes', 
 })
 
 /**
- * Runs one tick of a search. Returns its patch, and the maximum number of captured calls in one event loop iteration.
+ * Runs a search's `flush()` to completion. Returns its result (`patch`), and the highest number of spied calls in one
+ * event loop iteration (`most`).
  */
 function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
   let most = 0

@@ -6,7 +6,7 @@ function message(verdict: 'suspect' | 'dead' | 'alive', beat: number, at: number
   return { id: `${verdict} ${incarnation} ${beat}`, by, about: 'b:1', verdict, incarnation, beat, at, stands: true }
 }
 
-/** Wraps a `MembershipUpdates` with a clock and a view of peer `b:1` that the test controls. */
+/** Wraps a `MembershipUpdates`, and lets the test control the clock and the last known state of peer `b:1`. */
 class Scene {
   now = 0
   wallOffsetMs = 0

@@ -4,7 +4,8 @@ import { until } from '../../fixtures/until.js'
 import { contentOf, day, Disks, fill, hour } from '../fixtures/persistent.js'
 
 /**
- * Leaves outdated data in the directory `a`. Returns the stopped peer `b`, which has since changed all of that data.
+ * Saves data in the directory `a`, then has peer `b` change all of it while `a` is stopped. Returns `b`, which is also
+ * stopped.
  */
 async function diverge(disks: Disks, deletionMS?: number) {
   const a = await disks.start('a')

@@ -21,7 +21,7 @@ class Caller extends Actor {
 t.test('an action can send requests to other actors', async (t) => {
   const cluster = await SimulatedAgents.of(2)
   cluster.agent(0).register(new Caller())
-  // A new mapper doesn't know any agents yet, so create it before the request.
+  // Reading `mapper` creates it. Do that before the request, because a new mapper needs time to discover the agents.
   t.equal(cluster.agent(0).mapper, cluster.agent(0).mapper)
   await cluster.sim.run(100)
   const { results } = await cluster.answer('/caller/ask', 41)

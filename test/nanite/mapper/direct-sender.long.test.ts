@@ -74,7 +74,8 @@ t.test(
     for (let round = 0; round < rounds; round++) {
       for (const [role, signal] of sample(faults, faults.length, random)) {
         const i = roles.indexOf(role) + random.below(2)
-        // If a push's mapper has exited and its agent is then killed, no process is left to report it.
+        // Before killing an agent, waits for the pushes of mappers that have exited, because no process would be left
+        // to report their loss.
         const isAgentKilled = role === 'agent' && signal === 'SIGKILL'
         if (isAgentKilled) await settle(({ mapper }) => members.every(({ name }) => name !== mapper))
         await sleep(150 + random.below(400))

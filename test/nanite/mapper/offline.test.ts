@@ -119,7 +119,7 @@ t.test('a queued offline_failsafe request survives its mapper', async (t) => {
   t.strictSame((await stopped).missing, [{ agent: '', reason: 'ERR_STOPPED' }])
   const second = await newMapper()
   const agent = await newAgent(second.identity)
-  // The queue delivers both in order.
+  // The queue delivers requests in order, so the earlier request has run once this one gets its response.
   t.strictSame((await outcome(second, '/mock/echo', 'later', { persistent: true }))[0], { [agent.identity]: 'later' })
   t.strictSame(
     echo.args.map(([payload]) => payload),

@@ -55,7 +55,7 @@ t.test('uses the system resolver by default', async (t) => {
   t.match(found, /^(127\.0\.0\.1|::1)$/)
 })
 
-/** Creates a resolver with a fake clock and fake DNS lookups that the test completes by calling `answer`. */
+/** Creates a resolver with a fake clock and fake DNS. Each lookup stays pending until the test calls `answer()`. */
 function slowSystem() {
   let now = 0
   const asked: string[] = []

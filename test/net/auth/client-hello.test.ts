@@ -20,7 +20,10 @@ async function firstBytes(t: Test, dial: (port: number) => TLSSocket): Promise<B
   return bytes
 }
 
-/** Returns a TLS session that a client can resume. Node.js 26 offers it only to the same server name, `localhost`. */
+/**
+ * Returns a TLS session that a client can resume. The client must use the server name `localhost`, because Node.js 26
+ * resumes a session only with the same name.
+ */
 async function sessionOf(t: Test): Promise<Buffer> {
   const server = createTLSServer(certificatesOf('one')).listen(0, '127.0.0.1')
   t.teardown(() => server.close())

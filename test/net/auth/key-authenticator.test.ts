@@ -40,7 +40,8 @@ t.test('a peer with the key is accepted, and the session has forward secrecy', a
   const client = (await dial(t, withKey(), relay.port)) as TLSSocket
   const server = (await next()) as TLSSocket
   t.equal(client.getProtocol(), 'TLSv1.3')
-  // Node.js 24 reports no ephemeral key for a group with ML-KEM, so the test reads the group from the wire.
+  // Node.js 24 doesn't report the ephemeral key of an ML-KEM key exchange, so read the key exchange group from the
+  // captured handshake.
   t.ok(keyExchanges.has(groupOf(relay.streams)), 'the server takes part in an ephemeral key exchange')
   t.equal(authenticator.rejectionReason(server), undefined)
   t.equal(withKey().rejectionReason(client), noCommonKey, 'the connection of another authenticator')

@@ -9,15 +9,18 @@ import { until } from '../../fixtures/until.js'
 interface TestServer {
   readonly acceptor: Acceptor
   readonly log: string[]
-  /** Connects and sends each part after the acceptor has read the previous one. Resolves when it has read them all. */
+  /**
+   * Connects and sends the parts one at a time, waiting for the acceptor to read each one. Resolves with the client
+   * socket.
+   */
   readonly send: (...parts: (string | Uint8Array)[]) => Promise<Socket>
 }
 
 const ignore = (): void => undefined
 
 /**
- * Starts a TCP server with an acceptor. Each handler logs what it receives and closes the connection after the first
- * bytes.
+ * Starts a TCP server that passes its connections to an `Acceptor`. The handlers log the first data that they receive
+ * and then close the connection.
  */
 async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'server'): Promise<TestServer> {
   const log: string[] = []

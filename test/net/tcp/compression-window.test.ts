@@ -19,7 +19,7 @@ async function open(t: Test, limits: Partial<SocketLimits> = {}): Promise<Record
   return recording
 }
 
-/** Connects a peer that reads everything but acknowledges nothing. It always uses the same name. */
+/** Connects a fake peer that reads all frames but sends no acknowledgments. Every such peer has the same name. */
 async function connectReader(t: Test, port: number, instance: string, compress: boolean) {
   const name = '127.0.0.1:1'
   const socket = connect(port, '127.0.0.1').on('error', () => undefined)
@@ -69,8 +69,8 @@ t.test('a sender with a full window waits for acknowledgments, and reports if no
   sender.transport.sendFrame(reader.name, [frame], true)
   for (const limit of [maxUnackedBytes, maxUnackedBytes + bytesPerAck]) {
     await until(() => reader.decoder.decompressedBytes >= limit)
-    // An empty frame is treated as a response to everything sent so far, so only the full window can cause the next
-    // report.
+    // Any frame, even an empty one, tells the sender that this peer is responsive. After that, only the full window can
+    // cause the next `unanswered` event.
     reader.socket.write(Buffer.alloc(4))
     await sender.until('frame')
     sender.events.length = 0

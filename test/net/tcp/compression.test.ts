@@ -10,7 +10,7 @@ import { logText, noise } from '../fixtures/compressible.js'
 const compressedBit = 0x2000_0000
 const compressed = (bytes: Buffer): Uint8Array | undefined => compress([bytes], bytes.length)
 
-/** A payload that expands to `plainBytes` zeros, padded to `payloadBytes`. */
+/** Returns a compressed payload that decompresses to `plainBytes` zeros and is padded to `payloadBytes` bytes. */
 function payloadOf(plainBytes: number, payloadBytes: number): Buffer {
   const brotli = brotliCompressSync(Buffer.alloc(plainBytes))
   return Buffer.concat([Buffer.of(0, brotli.length), brotli], payloadBytes)

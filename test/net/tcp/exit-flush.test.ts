@@ -24,7 +24,10 @@ async function linkTo(t: Test, name: string, how?: 'end' | 'destroy'): Promise<P
   return { name, connection, queue: { take: () => undefined } } as unknown as PeerLink
 }
 
-/** Runs the exit flush, and returns whether it treats the writes as lost. */
+/**
+ * Runs `flushAtExit()`, and returns true if every link still has unsent bytes, which means that the writes are treated
+ * as lost.
+ */
 function exit(...links: PeerLink[]): boolean {
   flushAtExit(links, ['ended:1', 'busy:1'])()
   return links.every(({ connection }) => connection?.unsentBytes !== 0)

@@ -14,7 +14,7 @@ import { assertProperty } from '../../fixtures/holds.js'
 
 const limitBytes = 1 << 20
 
-/** Creates a decoder that copies each frame, as any receiver that keeps frames must. */
+/** Creates a decoder that collects a copy of each frame, because a decoded frame may be a view of the input buffer. */
 const decoderOf = (limit = limitBytes) => {
   const frames: Buffer[] = []
   return { frames, decoder: new FrameDecoder(limit, (bytes) => frames.push(Buffer.from(bytes))) }
@@ -44,7 +44,7 @@ const frame = fc
 t.test('frames are decoded however the stream is split', async () => {
   const lengths = fc.array(fc.integer({ min: 1, max: 90_000 }), { minLength: 1 })
   const bulk = (each: Uint8Array): boolean => each.length > maxChunkBytes
-  // Small frames may overtake bulk frames, but order is preserved within each kind.
+  // Small frames may overtake bulk (multi-chunk) frames, but order is preserved within each kind.
   const inOrder = (frames: Buffer[]): string =>
     [...frames.filter((each) => !bulk(each)), ...frames.filter(bulk)].map(digest).join()
   assertProperty(

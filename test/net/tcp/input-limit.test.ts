@@ -17,7 +17,7 @@ class FakeSocket {
   unshift = (bytes: Buffer) => void this.returned.push(bytes)
 }
 
-/** Creates an input limit with a time budget of 5 ms, on a fake clock where each read takes 1 ms. */
+/** Creates an `InputLimit` with a time budget of 5 ms, on a fake clock where each read takes 1 ms. */
 function limited() {
   const time = { now: 0 }
   const limit = new InputLimit(5, () => time.now)

@@ -217,7 +217,10 @@ t.test('reload() applies new network settings, and keeps the old ones if it fail
   await connected(A, B)
 })
 
-/** Intercepts `say` for events with this name. The event is dropped if `intercept` returns true, and sent otherwise. */
+/**
+ * Intercepts `say()` calls for the event `name` on all peers. The event is dropped if `intercept` returns true, and
+ * sent otherwise.
+ */
 function interceptSay(t: Test, name: string, intercept: () => boolean): void {
   const say = Reflect.get(Telepathine.prototype, 'say')
   t.teardown(() => void (Telepathine.prototype.say = say))
@@ -256,7 +259,7 @@ t.test("an overloaded server retries its welcome, and reports the messages it co
   }
   let welcomes = 0
   interceptSay(t, 'netcluster:welcome', () => ++welcomes > 0 && overload())
-  // Like a 1.1.0 server, this peer depends on the welcome event.
+  // Simulates a 1.1.0 server, which needs to receive the `netcluster:welcome` event when it joins.
   const old = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
   t.teardown(() => old.stop())
   const welcomed: unknown[] = []

@@ -34,8 +34,8 @@ const missedBy = (program: Program): number => numbers(program, 'missed').reduce
 const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i)
 
 /**
- * Emits small messages until every receiver has the latest one, because a lagging receiver may miss some. Returns how
- * many were emitted.
+ * Emits small messages until every receiver has received the latest one. One message isn't enough, because a lagging
+ * receiver may miss it. Returns how many were emitted.
  */
 async function fence(sender: Program, receivers: readonly Program[], first: number): Promise<number> {
   for (let n = first; n < first + 30; n++) {
@@ -74,7 +74,8 @@ void t.test(`every message arrives or is reported while processes stop, crash an
     busy.child.kill('SIGSTOP')
     sender.order('emit', first, count, bytes)
     await sender.logs(`emitted ${first} `)
-    // The fault may occur before or after the server has stopped waiting for the stalled receiver.
+    // Picks a random point for the fault, so that it can occur before or after the server stops waiting for the stalled
+    // receiver.
     const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
     await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
     const ending = victim === 'server' ? server : sender
@@ -152,7 +153,7 @@ for (const { version, commit } of mixedClusterReleases) {
     const agents: TestAgent[] = []
     const servers: netcluster.NCServer[] = []
     const port = await freePorts(1)
-    // The second server is welcomed by a current server, and the third also by one from the earlier release.
+    // In this order, a server from the earlier release joins a current one, and then a current server joins both.
     for (const [ofServer, ofAgent] of [
       [own, old],
       [old, own],

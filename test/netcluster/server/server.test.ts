@@ -8,8 +8,8 @@ import { type TestAgent, on, serve, socketFolder } from '../fixtures/channels.js
 import { isWindows } from '../../fixtures/platform.js'
 
 /**
- * Disconnects `others` and returns the messages that `listener` has received, using a marker message to detect the last
- * one.
+ * Disconnects the agents in `others`, and returns the messages that `listener` has received. It waits for a marker
+ * message first, so that none are still in flight.
  */
 async function heardBy(
   t: Parameters<typeof on>[0],

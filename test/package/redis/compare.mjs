@@ -15,9 +15,9 @@ const engines = {
 after(() => Promise.all([clients, ...Object.values(engines)].flat().map((it) => it.close())))
 
 /**
- * Defines a test that expects the same result from every backend. `scenario` gets two connections to the same empty
- * namespace, as two processes would have. Each is `{ client, name }` or `{ store, name }`. If the guide documents a
- * difference, `difference` holds the expected results for Redis and for a store.
+ * Defines a test that expects the same result from Redis and from each telepathine store. `scenario` receives two
+ * connections to the same empty namespace, as two processes would have. A connection is `{ client, name }` for Redis,
+ * and `{ store, name }` otherwise. If the guide documents a difference, pass the two expected results as `difference`.
  */
 export function compare(title, scenario, difference) {
   void test(title, { timeout: 120_000 }, async (t) => {
@@ -38,7 +38,10 @@ export function compare(title, scenario, difference) {
   })
 }
 
-/** Starts the apps. Resolves to a request function that keeps one cookie and round-robins between the apps. */
+/**
+ * Starts the Express apps. Resolves to a function that sends a request to each app in turn, and keeps the cookie
+ * between requests as a browser would.
+ */
 export async function browse(t, apps) {
   const servers = apps.map((app) => app.listen(0, '127.0.0.1'))
   await Promise.all(servers.map((server) => once(server, 'listening')))
@@ -60,7 +63,7 @@ export async function inTurn(items, run) {
   return results
 }
 
-/** Polls `holds`, and resolves to true once it is true. The test's timeout aborts the wait. */
+/** Polls `holds` until it returns true, and then resolves to true. Rejects if the test times out first. */
 export async function until(t, holds) {
   while (!(await holds())) await new Promise((resolve) => setImmediate(resolve)).then(() => t.signal.throwIfAborted())
   return true

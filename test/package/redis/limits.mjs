@@ -47,8 +47,8 @@ for (const [version, limiter] of [
   })
 
   for (const skip of ['skipSuccessfulRequests', 'skipFailedRequests']) {
-    // Use one process, because the hit is decremented after the response, and another process might not see that
-    // immediately.
+    // Use a single app, because the limiter decrements its hit count after responding, and a second app might not see
+    // the new count immediately.
     compare(`version ${version} takes requests back with ${skip}`, async ([place], t) =>
       inTurn(
         Array.from({ length: 10 }, (_, at) => (at % 2 ? '/200' : '/401')),

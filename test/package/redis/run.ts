@@ -1,7 +1,10 @@
 /**
- * Sends the same requests to the adapters of a packed tarball and to their counterparts on a real Redis.
+ * Compares the session, rate limit and cache adapters in a packed tarball with their Redis equivalents, by sending both
+ * the same requests.
  *
- *     node --import tsx test/package/redis/run.ts telepathine-1.9.0-dev.tgz
+ * ```sh
+ * node --import tsx test/package/redis/run.ts telepathine-1.9.0-dev.tgz
+ * ```
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'

@@ -156,8 +156,8 @@ class DoorWriter {
   }
 
   /**
-   * Returns the bases and members of a class or interface. Members of a base that users can't import or extend are
-   * inlined.
+   * Returns the base types and members of a class or interface. If users can't import or extend a base type, its
+   * members are listed directly instead.
    */
   #body(node: ts.ClassDeclaration | ts.InterfaceDeclaration): {
     heritage: string[]
@@ -218,7 +218,10 @@ class DoorWriter {
     return text.replaceAll(/\s+/g, ' ').replaceAll('; }', ' }')
   }
 
-  /** Returns the name of a referenced symbol in this entry point, and adds an import if it is declared elsewhere. */
+  /**
+   * Returns the name that this entry point uses for a referenced symbol, and adds an import if the symbol is declared
+   * elsewhere.
+   */
   #nameOf(node: ts.Identifier): string {
     const symbol = this.#checker.getSymbolAtLocation(node)
     const target = symbol && resolve(this.#checker, symbol)

@@ -1,6 +1,9 @@
 import ts from 'typescript'
 
-/** Finds the default values of parameters in the sources, and of options in their doc comments. */
+/**
+ * Finds default values for the API snapshot. Parameter defaults come from the source code, and option defaults from doc
+ * comments.
+ */
 export class Defaults {
   readonly #sources: ts.Program
   readonly #sourceOf: (path: string) => string

@@ -9,7 +9,10 @@ interface Question {
   readonly what: string
   /** The type parameters of the enclosing declaration. */
   readonly parameters: string
-  /** Type parameters that were added to the declaration. Existing programs get their defaults. */
+  /**
+   * Type parameters that the declaration has gained since the old snapshot. Existing programs don't pass these, so
+   * their defaults apply.
+   */
   readonly added: string
   readonly before: Shape
   readonly now: readonly Shape[]
@@ -37,7 +40,8 @@ export function narrowings(before: string, now: string): string[] {
         continue
       }
       const compared = compare(what, declaration, other, oldUses.get(declaration) ?? new Set())
-      // No function accepts the event map as a value. Parameters only use it to look up event names.
+      // `TelepathineEvents` is not an input, because no function accepts it as a value. Parameter types only use it to
+      // look up event names.
       const isTaken = name !== 'TelepathineEvents' && presentUses.get(other)?.has('taken') === true
       const demanded = demands(declaration, other, isTaken)
       found.push(...compared.found, ...demanded.map((key) => `${what}.${key} must now be given`))
@@ -77,7 +81,7 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
   for (const base of before.bases.map((each) => each.getText())) {
     if (now.bases.some((each) => each.getText() === base)) continue
     ask(what, typeShape(base), [typeShape(self)], 'given')
-    // Compare the keys too, because a type stays assignable when an option is removed.
+    // Compare the keys too, because assignability alone doesn't detect that an optional property was removed.
     ask(what, typeShape(`keyof ${base}`), [typeShape(`keyof ${self}`)], 'taken')
   }
   for (const [key, member] of before.members) {
@@ -91,7 +95,8 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
     found.push(...differences.map((difference) => `${path} ${difference}`))
     for (const shape of member.shapes) {
       if (other.shapes.some(({ type }) => type === shape.type)) continue
-      // Every type is assignable to and from `any`, so the compiler would accept any change.
+      // Report a change from `any` directly. Every type is assignable to and from `any`, so the compiler would accept
+      // it.
       if (shape.type === 'any') found.push(`${path} is not any now`)
       const isSet = before.kind === 'class' && !member.isReadonly
       for (const use of isSet ? (['given', 'taken'] as const) : uses) ask(path, shape, other.shapes, use)
@@ -104,7 +109,7 @@ function listText(parameters: readonly ts.TypeParameterDeclaration[]): string {
   return parameters.length === 0 ? '' : `<${parameters.map((each) => each.getText()).join()}>`
 }
 
-/** Returns the new members that are required, which existing programs don't provide. */
+/** Returns the names of newly added required members. These break existing programs, which don't provide them. */
 function demands(before: Declaration, now: Declaration, isTaken: boolean): string[] {
   return [...now.members].flatMap(([key, { shapes, isOptional }]) => {
     if (before.members.has(key) || before.kind === 'type' || now.kind === 'type') return []
@@ -148,8 +153,9 @@ function wholeType({ kind, members }: Declaration): Shape {
 }
 
 /**
- * Runs the checks in the compiler, and returns the failures. Names in both types resolve to their current declarations,
- * because each declaration is checked separately.
+ * Runs the compatibility checks in the TypeScript compiler, and returns the failures. Type names resolve to their
+ * current declarations in both the old and the new type. That is safe because each of those declarations is also
+ * checked separately.
  */
 function answers(
   questions: readonly Question[],
@@ -192,7 +198,10 @@ function answers(
   })
 }
 
-/** Cache of parsed compiler and dependency files, which are the same for every program. */
+/**
+ * Caches the parsed files of TypeScript's standard library and of dependencies, which are the same for every
+ * compilation.
+ */
 const parsed = new Map<string, ts.SourceFile | undefined>()
 
 /** Compiles in-memory files, and resolves their type aliases. */

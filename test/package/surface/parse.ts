@@ -5,7 +5,7 @@ export type Surface = ReadonlyMap<string, Module>
 
 /** An entry point of the package, or a pseudo-module for an untyped part of the API, such as the HTTP routes. */
 export interface Module {
-  /** The import statement for each name that the module doesn't declare. */
+  /** The import statement for each name that the module imports, keyed by that name. */
   readonly imports: ReadonlyMap<string, string>
   readonly declarations: ReadonlyMap<string, Declaration>
 }
@@ -15,11 +15,11 @@ export interface Declaration {
   readonly kind: 'class' | 'interface' | 'type' | 'value'
   readonly parameters: readonly ts.TypeParameterDeclaration[]
   /**
-   * All members, including those inherited from bases in the snapshot. A type alias or a value has a single, unnamed
-   * member.
+   * All members, including those inherited from base types in the API snapshot. A type alias or a value has a single
+   * member, whose name is the empty string.
    */
   readonly members: ReadonlyMap<string, Member>
-  /** Base types that aren't declared in the snapshot. */
+  /** Base types that aren't declared in the API snapshot, such as `EventEmitter`. */
   readonly bases: readonly ts.ExpressionWithTypeArguments[]
 }
 
@@ -30,7 +30,7 @@ export interface Member {
   readonly isOptional: boolean
   /** Whether programs can't assign to the member. Methods are treated as read-only. */
   readonly isReadonly: boolean
-  /** The default values, as written in the snapshot. */
+  /** The member's default values, as written in the API snapshot. */
   readonly defaults: string | undefined
 }
 

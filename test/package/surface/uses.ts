@@ -2,19 +2,25 @@ import ts from 'typescript'
 import type { Declaration, Surface } from './parse.js'
 
 /**
- * The direction in which a type is used. A `given` type is an output of the library, and must not lose members. A
- * `taken` type is an input, and must not require more. A type can be both.
+ * Whether a type is an output of the library (`given`) or an input to it (`taken`). To stay compatible, an output must
+ * not lose members, and an input must not gain required ones. A type can be both.
  */
 export type Use = 'given' | 'taken'
 
-/** The use of the types in each pseudo-module, which has no exported values to infer it from. */
+/**
+ * Whether the types in each pseudo-module of the API snapshot are inputs (`taken`) or outputs (`given`). This can't be
+ * inferred, because these modules export no functions or classes.
+ */
 const withoutValues: ReadonlyMap<string, Use> = new Map([
   ['HTTP', 'taken'],
   ['commands', 'taken'],
   ['metrics', 'given'],
 ])
 
-/** Finds the uses of each declared type, starting from the classes, functions and constants that users can import. */
+/**
+ * Determines whether each declared type is an input, an output or both, by following references from the exported
+ * classes, functions and constants.
+ */
 export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<Use>> {
   const uses = new Map<Declaration, Set<Use>>()
 
@@ -57,7 +63,8 @@ export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<U
       if (use) mark(module, name, use)
     }
   }
-  // A type that no value refers to is either data that peers share (an interface), or describes what users write.
+  // Classify the types that no class, function or constant refers to. Such an interface describes data that peers
+  // share, so it is an output. Any other type describes something that users write, so it is also an input.
   for (const { declarations } of surface.values()) {
     for (const declaration of declarations.values()) {
       const isData = declaration.kind === 'interface'

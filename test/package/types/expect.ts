@@ -1,4 +1,7 @@
-/** The files in this directory are only compiled, never run. */
+/**
+ * Whether `A` and `B` are exactly the same type. Like all files in this directory, this one is only compiled, never
+ * run.
+ */
 
 export type Equal<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
 

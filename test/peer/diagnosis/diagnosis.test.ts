@@ -18,7 +18,7 @@ async function simulated(peers: number, options: TelepathineOptions = {}, loss =
   const sim = new Simulation({ peers, loss, options: { logger: log, ...options } })
   await sim.run(2_000)
   const peer = (index: number) => sim.peers[index] as (typeof sim.peers)[number]
-  /** Returns the kinds of problems that peer `from` knows peer `of` to have. */
+  /** Returns the kinds of problems that the peer at index `of` has, as seen by the peer at index `from`. */
   const kinds = (from: number, of: number) =>
     getPeerPort(peer(from))
       .getInstance(Diagnosis)
@@ -33,7 +33,7 @@ class FaultyTransport extends MemoryTransport {
   /** Addresses that datagrams and new connections can't reach. */
   readonly hidden = new Set<string>()
   addresses: readonly string[] | undefined
-  /** Frames above this size are dropped. */
+  /** Maximum frame size, in bytes. Larger frames are dropped. */
   maxFrameBytes = Infinity
   progress: LinkProgress = 'none'
   shortage: DescriptorShortage | undefined

@@ -48,8 +48,8 @@ t.test('without a logger, an isolated peer warns once, listing its seeds and why
     const seed = await start([closed])
     seed.addPeer(`localhost:${seed.port}`)
     await start([closed, (await start([])).name])
-    // A logger receives its message two checks after the process warnings, so waiting for it would reveal a repeated
-    // warning.
+    // A peer with a logger reports its seeds two health checks later than the other peers emit their process warnings.
+    // Waiting for that log message gives any duplicate warning time to appear.
     const logger = new Logged()
     await start([closed], { logger })
     await until(() => logger.warnings.some((line) => line.includes('no seed is responding')))

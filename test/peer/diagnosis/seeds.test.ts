@@ -2,7 +2,7 @@ import t from 'tap'
 import type { CheckDeps } from '../../../lib/peer/diagnosis/deps.js'
 import { SeedCheck } from '../../../lib/peer/diagnosis/seeds.js'
 
-/** Creates a seed check for a peer named `self:1`. */
+/** Creates a `SeedCheck` for a peer named `self:1`, with the given seed addresses. */
 function checkOf(addresses: string[], seedRejections: { notReadyReason?: string } = {}): SeedCheck {
   const seeds: CheckDeps['seeds'] = {
     result: undefined,

@@ -302,8 +302,8 @@ const nameOf = (...segments: string[]) =>
   fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
 
 long('an event triggers the same listeners in the same order as in EventEmitter2', async (t) => {
-  // Other uses of `**` are excluded because EventEmitter2 mishandles them. For example, it matches `a:*:**` against
-  // `a`.
+  // Other patterns with `**` are excluded because EventEmitter2 mishandles them. For example, it treats the name `a` as
+  // a match for `a:*:**`.
   const patterns = fc.oneof(nameOf('a', 'b', '', '*'), fc.constantFrom('**', 'a:**', 'a:b:**'))
   const step = fc.tuple(fc.constantFrom('on', 'prependListener', 'once'), patterns, nameOf('a', 'b', ''))
   const property = fc.property(fc.array(step, { size: 'medium' }), (steps) => {

@@ -10,8 +10,8 @@ t.setTimeout(fileTimeoutMs)
 const waitedMark = 'the exit took a second'
 
 /**
- * Checks that stderr has no unexpected warning. Without UDP, a warning is acceptable only if the exit hook's one-second
- * wait timed out, which can happen on a busy machine.
+ * Returns true if stderr is empty, or if it only has the `ERR_STOPPED` warning from an exit hook whose one-second
+ * timeout expired. Without UDP, that timeout can expire on a busy machine.
  */
 function isQuiet(stderr: string): boolean {
   return (
@@ -149,7 +149,7 @@ async function runSibling(t: Test, seeds: string[], options: TelepathineOptions,
   return sibling
 }
 
-/** Runs a short-lived script while the only other peer is paused. */
+/** Runs a short-lived script while the only other peer is paused with `SIGSTOP`. */
 async function runBesidePaused(t: Test, options: TelepathineOptions, code: string) {
   const server = await runSibling(t, [], options, '')
   return runCommand(
@@ -222,7 +222,8 @@ for (const options of [{}, { network }]) {
       ${burst(300_000)}
       second.set('key 9', Buffer.alloc(20_000))`
       const command = await startCommand(t, reader.lines[0]!, options, code)
-      // Waiting for the first peer's writes must not block the second peer in the same process.
+      // The script runs two peers. While the exit hook waits to deliver the first peer's writes, it must also deliver
+      // those of the second.
       await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
       const looks = command.lines.length
       await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
@@ -240,7 +241,8 @@ for (const options of [{}, { network }]) {
     onLinux,
     async (t) => {
       const { lines, child } = await runSibling(t, [], options, '')
-      // The exit hook first reads its clock after it has written everything, so the other peer is killed at that point.
+      // Kill the other peer the first time that the exit hook calls `process.uptime()`, which is after it has written
+      // all its data.
       const code = `${settle}
       process.kill(${child.pid}, 'SIGSTOP')
       process.uptime = () => {

@@ -242,7 +242,7 @@ t.test('a seed that is reachable over UDP but not over TCP is reported', async (
   t.strictSame(seed.livePeers(), [], 'the peer has not joined')
 })
 
-/** Calls `failed` for each failed connection, after the peer has been notified. */
+/** A transport that calls `failed` after it has notified the peer of a failed connection. */
 class ToldTransport extends MemoryTransport {
   failed: () => void = () => undefined
 

@@ -22,8 +22,8 @@ interface Client {
 }
 
 /**
- * Shares a port between `server` and a transport whose wait for a connection's first bytes never times out during a
- * test.
+ * Shares a port between `server` and a peer transport. The transport's `helloTimeoutMs` is long enough that it never
+ * expires during a test.
  */
 async function share(t: Test, server: Server) {
   const transport = new SocketTransport({ helloTimeoutMs: 600_000 })
@@ -50,7 +50,10 @@ async function share(t: Test, server: Server) {
     await once(client.socket, 'connect')
     return client
   }
-  /** Sends a peer's hello message, and returns whether the response comes from a peer. */
+  /**
+   * Sends the hello message that opens a peer connection, and returns whether a peer responded rather than the HTTP
+   * server.
+   */
   const greets = async (client: Client): Promise<boolean> => {
     const name = `127.0.0.1:${client.socket.localPort}`
     client.socket.write(encodeHello({ instance: '00112233445566ff', serial: 1, cluster: 'test', name }))

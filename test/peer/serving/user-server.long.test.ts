@@ -1,6 +1,6 @@
 /**
- * Tests that web services written as in their frameworks' guides can share a peer's port after changing only a few
- * lines.
+ * Tests that a typical web application, written the way its framework's guide recommends, can share a peer's port after
+ * changing only a few lines.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -28,7 +28,7 @@ const root = join(import.meta.dirname, '../../..')
 
 const telepathine = `import { Telepathine } from './lib/index.ts'\n`
 
-/** The replacements to make in each application. The rest of its source is unchanged. */
+/** The source code replacements that turn each sample application into a peer. */
 const changes = {
   'express-app': [
     [`import express`, `import { createServer } from 'node:http'\n${telepathine}import express`],

@@ -21,7 +21,8 @@ const prelude = `
 `
 
 /**
- * Starts a peer with one app. The app can log a line with `note()`, and can `block()` until the test calls `release()`.
+ * Starts a peer with one worker app. The app's code can call `note()` to record a line, and `block()` to block its
+ * event loop until the test calls `release()`.
  */
 async function withApp(t: Test, program: string) {
   const { peer, host, folder } = await hosted(t)

@@ -403,7 +403,7 @@ t.test('stopping the only agent during a flood of pushes neither loses nor dupli
     (_: Agent, peer: Telepathine) => peer.stop({ grace: 5_000 }),
   ]
   const { sim, peer, work, other, lines } = await clusterOf(2)
-  // Stop the dispatchers, because otherwise the pushes would wait in their queue.
+  // Stop the dispatchers, because otherwise the mapper would store its pushes in the dispatchers' job queue.
   await Promise.all([work.stop(), other.work.stop()])
   const ran: number[] = []
   class Mail extends Actor {

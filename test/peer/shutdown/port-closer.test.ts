@@ -12,7 +12,7 @@ import { Dispatcher } from '../../../lib/work/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
 
-/** Longer than the test timeout, so a test fails if it waits for the whole grace period. */
+/** A grace period that exceeds the test timeout, so a test fails if shutdown waits for all of it. */
 const grace = 600_000
 const post = { method: 'POST', headers: { 'content-type': 'application/json' } }
 

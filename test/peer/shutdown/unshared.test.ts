@@ -15,7 +15,10 @@ const writes: Record<string, (peer: Telepathine) => unknown> = {
 const writeAll = (peer: Telepathine): unknown => Object.values(writes).map((write) => write(peer))
 const advice = 'await peer.ready() before stop()'
 
-/** Stops the peer and returns the advice from each resulting warning, including delayed warnings. */
+/**
+ * Stops the peer and returns the advice (the text after the semicolon) from each resulting warning, including delayed
+ * warnings.
+ */
 async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[]> {
   const warnings = await captureWarnings(() => world.settle(peer.stop()).then(() => world.run(6_000)))
   return warnings.map((warning) => warning.split('; ')[1])

@@ -94,7 +94,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     await engine.connected
     return { broker, engine }
   }
-  // Create the queues up front, because that takes longer than the timeout that some tests use.
+  // Create the RabbitMQ queues up front, because that takes longer than the timeout that some tests use.
   const { engine: first } = await engine(t)
   const created = first.consume('s', 1, () => undefined).then((consumer) => consumer.stop())
   await Promise.all([created, first.add({ ...job('late', 'nobody'), delayMs: 600 })])
@@ -142,7 +142,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     broker.isFailing = (what) => {
       if (what !== 'open' || failed > 0) return false
       failed++
-      // Skip past the deadline, so that the operation is not retried.
+      // Advance the clock past the engine's retry deadline, so that the failed operation is not retried.
       aheadMs += 60_000
       return true
     }
@@ -384,7 +384,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     await brief.connected
     const received = await receiving(brief, 's', 10)
     await brief.add(job('k', 's', true))
-    // Wait for a delayed job, so that part of `keep` elapses.
+    // Wait for a delayed job, so that part of the retention period (`keep`) elapses before job `k` finishes.
     await brief.add({ ...job('later', 's'), delayMs: 600 })
     await until(() => received.length === 2)
     const settledAt = performance.now()
@@ -400,7 +400,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     const { broker, engine: one } = await engine(t)
     const received: Delivery[] = []
     const tokens = (): string[] => received.map(({ token }) => token)
-    // Consume one job at a time to preserve the order.
+    // Consume one job at a time, so that the jobs arrive in the order in which they were added.
     const consumer = await one.consume('s', 1, (delivery) => void received.push(delivery))
     for (const [at, end] of (['finish', 'bury'] as const).entries()) {
       await one.add(job(end, 's', true))
@@ -427,7 +427,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     const received: Delivery[] = []
     await one.consume('s', 1, (delivery) => void received.push(delivery))
     await one.add(job('patient', 's'))
-    // Drop the connection each time, before `isCurrent` is called.
+    // Drop the connection after each delivery, before the job is started (by a call to `isCurrent`).
     for (let times = 1; times <= 4; times++) {
       await until(() => received.length === times)
       await broker.model?.close()

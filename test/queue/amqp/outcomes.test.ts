@@ -3,7 +3,10 @@ import { claimPrefix, OutcomeCache } from '../../../lib/queue/amqp/outcomes.js'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
-/** Catches up with a fake stream that delivers each marker message immediately. */
+/**
+ * Calls `catchUp()` with a fake stream, which immediately delivers the marker message that the cache writes to detect
+ * the end of the stream.
+ */
 const catchUp = (outcomes: OutcomeCache): Promise<void> =>
   outcomes.catchUp(async (mark) => outcomes.add(mark, new Uint8Array(0)))
 

@@ -5,7 +5,7 @@ import type { KeyPart } from '../../../lib/queue/embedded/table.js'
 import type { Delivery, NewJob } from '../../../lib/queue/engine.js'
 import { MemoryTable } from '../../../lib/queue/memory/table.js'
 
-/** Counts lookups, scans and scanned rows in `steps`. */
+/** A table that increments `steps` for each lookup, scan and scanned row. */
 class CountingTable extends MemoryTable {
   steps = 0
 

@@ -311,7 +311,8 @@ t.test('the JetStream engine', { skip }, async (t) => {
     const other = await connect(url)
     await server.kill()
     await server.start(['--user', 'somebody', '--pass', 'else'])
-    // This client gives up after two rejected logins. The engine retries faster, so it has had at least two by then.
+    // Wait for this second client to give up, which it does after two rejected logins. The engine reconnects more
+    // often, so by then it has also been rejected at least twice.
     await other.closed()
     await server.kill()
     await server.start(['--user', 'u', '--pass', 'p:@'])
@@ -415,7 +416,8 @@ t.test('the JetStream engine', { skip }, async (t) => {
     )
     await server.kill()
     await server.start()
-    // NATS 2.9 restores the discarded dead letter, and the engine removes it again after reconnecting.
+    // After a crash, NATS 2.9 restores the discarded dead letter. Wait for the engine to remove it again after
+    // reconnecting.
     await until(async () => (await counting.dead('s', 9)).every(({ token }) => token !== 'dead-0'))
     t.strictSame(
       await count(),

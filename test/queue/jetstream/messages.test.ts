@@ -10,8 +10,8 @@ const refusal = (code: number): Buffer => Buffer.from(JSON.stringify({ error: { 
 const none = new Uint8Array(0)
 
 /**
- * Creates a fake server that sends the given responses in order, then accepts all messages. `undefined` means "no
- * responders".
+ * Creates a fake server that sends the given responses in order, then accepts all messages. An `undefined` response is
+ * sent as the NATS "no responders" status.
  */
 function answering(t: Test, ...answers: readonly (Buffer | undefined)[]) {
   const nats = new FakeNatsConnection()
@@ -25,7 +25,8 @@ function answering(t: Test, ...answers: readonly (Buffer | undefined)[]) {
 }
 
 t.test('retries a request after transient errors', async (t) => {
-  // No leader, offline, busy storing another message (three codes), and too many requests.
+  // The JetStream error codes for: no leader, offline, busy storing another message (three codes), and too many
+  // requests.
   const codes = [10_008, 10_049, 10_118, 10_158, 10_163, 10_164, 10_167]
   const { nats, messages } = answering(t, ...codes.map(refusal))
   await messages.publish(['job', 's', 'token'], none, {}, { lastSubjectSequence: 0 })

@@ -10,8 +10,8 @@ interface PullRequest {
 }
 
 /**
- * A fake server-side consumer. It serves open pull requests round-robin, and reports the number of undelivered messages
- * when one ends.
+ * A fake JetStream server-side consumer. It serves open pull requests round-robin. When a request ends, it reports how
+ * many of the requested messages were not delivered.
  */
 class ServerConsumer {
   /** How many messages each request asked for. */
@@ -19,7 +19,7 @@ class ServerConsumer {
   /** Open requests in the order in which they are served. */
   #requests: PullRequest[] = []
   readonly #inboxes = new Map<string, (error: null, message: Msg) => void>()
-  /** Called when an inbox closes. The server may have sent messages to it just before. */
+  /** Called just before an inbox subscription closes, so that a test can deliver a last message to it. */
   closing: () => void = () => undefined
   isClosed = false
   /** Whether the server is unresponsive. */
@@ -78,7 +78,7 @@ class ServerConsumer {
     this.#requests = []
   }
 
-  /** The number of messages that the open requests still allow. */
+  /** The total number of messages that the open requests are still waiting for. */
   get open(): number {
     return this.#requests.reduce((sum, { left }) => sum + left, 0)
   }

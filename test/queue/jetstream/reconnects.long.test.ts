@@ -19,7 +19,7 @@ t.test(
     const nc = await connect({ servers: server.url, user: 'app', pass: 'old-secret', ...reconnects })
     t.teardown(() => nc.close())
     const messages = new StreamClient(nc, await jetstreamManager(nc), headers, 'q')
-    // Errors from the server aren't retried, so this one is reported immediately.
+    // Use an error that the client doesn't retry, so that `withRetry()` rejects immediately.
     const refusal = Object.assign(new Error('refused'), { code: 10_003 })
     const reaches = (expected: string): Promise<void> =>
       until(async () => (await messages.withRetry(() => Promise.reject(refusal)).catch(errorMessage)) === expected)

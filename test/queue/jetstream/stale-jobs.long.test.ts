@@ -29,8 +29,8 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
   const { streams, consumers } = await jetstreamManager(nc)
 
   /**
-   * Creates a queue whose stream retains all acknowledged jobs, as a crashed server does with some. Adds and holds one
-   * job per token.
+   * Creates a queue whose stream retains acknowledged jobs, which can happen after a server crash. Adds one job per
+   * token, and receives them all without finishing them.
    */
   const keeping = async (t: Test, name: string, tokens: readonly string[]) => {
     await streams.add({ name: `${name}_jobs`, subjects: [`${name}.job.*.*`], allow_direct: true })
@@ -57,7 +57,7 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
         await until(async () => (await started())?.header.has('Swept') === true)
         return later
       },
-      /** The number of jobs in the stream, by token. */
+      /** Returns the number of jobs in the stream, by token. */
       stored: async () => {
         const { subjects = {} } = (await streams.info(`${name}_jobs`, { subjects_filter: '>' })).state
         return Object.fromEntries(Object.entries(subjects).map(([subject, n]) => [subject.split('.').at(-1), n]))
@@ -101,10 +101,11 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
   await t.test('are not confused with a running job below the ack floor', async (t) => {
     const { afterStart } = await keeping(t, 'floor', ['running'])
     const [consumer] = await consumers.list('floor_jobs').next()
-    // Acknowledge a delivery of job 2 that the server has no record of. It has given the same delivery number to job 1.
+    // Move the consumer's ack floor past running job 1, by acknowledging a nonexistent job 2 with job 1's delivery
+    // number.
     nc.publish(`$JS.ACK.floor_jobs.${consumer?.name}.1.2.1.0.0`, '+ACK')
-    // Newer servers silently ignore that, but all process acknowledgments in order, so wait for the response to a later
-    // one.
+    // Newer servers don't respond to that invalid acknowledgment. All servers process acknowledgments in order, so send
+    // a valid one and wait for its response.
     await nc.request(`$JS.ACK.floor_jobs.${consumer?.name}.1.1.1.0.0`, '+WPI')
     const later = await afterStart(1)
     t.equal(await later.control?.has('running'), true)

@@ -188,7 +188,8 @@ t.test('existing streams gain replicas when a process opens the queue with ?repl
   await until(async () => (await replicas()).every((count) => count === 3))
   t.equal(await doOne(client, 'replicated'), 'replicated')
 
-  // The servers add replicas in the background, and a Raft group can't elect a new leader without them.
+  // Wait for the servers to add the replicas in the background, because a stream or consumer can't elect a new leader
+  // without them.
   await until(async () => {
     const groups = [...(await jsm.streams.list().next()), ...(await jsm.consumers.list('grown_jobs').next())]
     return groups.every((group) => group.cluster?.replicas?.filter(({ current }) => current).length === 2)

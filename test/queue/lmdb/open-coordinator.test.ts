@@ -16,7 +16,7 @@ t.test('no process commits while another one is opening the directory', async (t
   const current = writes.gate.run(() => new Promise<void>((resolve) => (end = resolve))).then(() => order.push('old'))
   await new Promise((resolve) => setImmediate(resolve))
   const opened = opens.neighbours.openCoordinator.runExclusive(() => {
-    // This transaction is requested during the open, so it has to wait.
+    // This transaction is requested while the other process is opening the directory, so it has to wait.
     void writes.gate.run(async () => order.push('new'))
     order.push('opened')
   })
@@ -58,7 +58,7 @@ t.test('the process with the lower id opens first, even if it asks later', async
     TestNeighbour,
     TestNeighbour,
   ]
-  // A third process is still committing, so both have to wait for it.
+  // A third process is still committing, so both of the others have to wait before they open the directory.
   const slow = await neighbourIn(t, path)
   let end = (): void => undefined
   void slow.gate.run(() => new Promise<void>((resolve) => (end = resolve)))

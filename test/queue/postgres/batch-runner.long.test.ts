@@ -145,7 +145,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.equal(await tryLock(heir.engine), undefined)
     t.strictSame(await heir.engine.directory.peers(), ['heir'])
 
-    // The process turns out to be alive, but behind a firewall.
+    // Simulate that the process was alive after all, and that a firewall had refused the connections to it.
     gone.intercept = undefined
     await gone.engine.bury(held[1] as Delivery, failure)
     await gone.engine.finish(held[0] as Delivery, success)
@@ -492,8 +492,8 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     const schema = newSchema()
     const taps = await schema.pair(t)
     const errors: unknown[] = []
-    // Each process reuses the keys of some dependencies first, and then those of jobs that wait for the other process's
-    // dependencies.
+    // Each job `w<n>` depends on job `p<n>`. For every pair, one process reuses the key of `p<n>` while the other
+    // reuses the key of `w<n>`, so that each process needs rows that the other one locks.
     await schema.sql(`insert into @.links select 'w' || n, 'p' || n from generate_series(0, 999) n;
       insert into @.jobs (token, id, due, since, rank, state, service) select kind || n, 0,
         extract(epoch from now()) * 1000 - 1, 0, 0, 'done', 's'

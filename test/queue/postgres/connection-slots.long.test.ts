@@ -48,7 +48,8 @@ function holdAnswer(tapped: Tapped, text: string): Promise<(code?: string) => vo
 
 const restart = t.test('operations wait for a restarting server, but shutdown does not', options, async (t) => {
   const server = await postgres()
-  // Otherwise PgBouncer can hold a background statement past the queue's 5 s limit, which fails waiting operations.
+  // Set a short `query_wait_timeout`, or PgBouncer could hold a background statement past the queue's 5 s timeout,
+  // which would fail the operations that are waiting for the server.
   const pooler = await pgbouncer(server, ['query_wait_timeout = 1'])
   t.teardown(() => pooler.remove().then(() => server.remove()))
   const sources = [server.url + patient, pooler.url + patient].flatMap((connectionString) => [
@@ -68,7 +69,8 @@ const restart = t.test('operations wait for a restarting server, but shutdown do
   )
   const kill = async (): Promise<void> => {
     await server.kill()
-    // PgBouncer queues statements that arrive before its first failed login, and rejects later ones.
+    // Wait until PgBouncer has noticed the outage. It queues statements until its first login to the server fails, and
+    // rejects them after that.
     const probe = () => sql(`${pooler.url}?query_timeout=200`, 'select').then(String, String)
     await until(async () => /failing|cannot/.test(await probe()))
   }
@@ -188,7 +190,7 @@ t.test('while the server stays up', options, async (t) => {
     t.equal(await endOf(work.outcome(await work.enqueue('report', 1))), 'unknown')
   })
 
-  // Wait for the other tests, because `warningsOf` captures warnings from the whole process.
+  // Wait for the other tests, because `captureWarnings` captures warnings from the whole process.
   await Promise.all([restart, outage])
   await t.test('a role without catalog access can open the queue and reconnect, with one warning', async (t) => {
     const url = await server.fresh()

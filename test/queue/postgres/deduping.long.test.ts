@@ -65,7 +65,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       const received = await receiving(engine)
       await passed(engine, received)
       t.strictSame(received, [])
-      // Wait for the retries to back off.
+      // Wait until the engine has backed off from retrying the blocked operations.
       await until(async () => {
         const before = tapped.statements
         await client.query('select pg_sleep(0.2)')
@@ -138,7 +138,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     await passed(engine, received)
     t.strictSame(received, [])
     await holder.engine.close()
-    // Simulate the expiry of the lease.
+    // Simulate the expiry of the cancelled job's lease.
     await schema.sql(`update @.jobs set expires = expires - 10000 where token = 'first';
       update @.jobs set due = due - 10000 where token = 'second'`)
     await until(() => received.length === 1)
@@ -156,7 +156,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       (it: Delivery) => old.bury(it, failure),
       (it: Delivery) => old.control?.cancel(it.token, failure),
     ]
-    // Close the current engine, so that the 1.2.0 engine alone has to release the successors.
+    // Close the current engine, so that the 1.2.0 engine has to unblock each waiting duplicate without help.
     await engine.close()
     for (const [at, end] of endings.entries()) {
       await until(() => received.length === at + 1)

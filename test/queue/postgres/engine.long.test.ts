@@ -11,10 +11,11 @@ import { valueContract } from '../fixtures/value-contract.js'
 import { earlier } from './fixtures/engines.js'
 
 /**
- * The argument `pgbouncer` or `distant` selects that route to the server, and runs each engine in a worker thread, as
- * in production. Otherwise, the engines run in this thread, which is much faster.
- *
- * `old-schema` runs the contracts against the SQL functions of 1.2.0, as a role that isn't allowed to upgrade them.
+ * The test variant, from the command line. By default, the engines connect directly and run in this thread, which is
+ * much faster than using worker threads.
+ * - `pgbouncer` connects through PgBouncer, and `distant` through a proxy that adds latency. Both run each engine in a
+ *   worker thread, as in production.
+ * - `old-schema` uses the SQL functions of release 1.2.0, as a role that isn't allowed to upgrade them.
  */
 const [variant] = process.argv.slice(2)
 const route = variant === 'pgbouncer' || variant === 'distant' ? variant : 'postgres'

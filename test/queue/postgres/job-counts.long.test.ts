@@ -1,4 +1,7 @@
-/** Set `JOBS=1000000` to check the row counts with a larger queue. */
+/**
+ * Tests the queries that count and list jobs. Set the environment variable `JOBS=1000000` to check how many rows they
+ * read from a larger queue.
+ */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'

@@ -13,7 +13,7 @@ t.test('process leases', { skip: noPostgres ?? false }, async (t) => {
   t.test('process and entity leases are renewed while another statement waits for a row lock', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
-    // Connect up front, because the statement waits for only 3 s.
+    // Connect up front, because the blocked statement below waits for the row lock for only 3 s.
     const [client, admin] = [await schema.connect(), await schema.connect()]
     const ask = async (text: string) => (await admin.query<{ expires: string }>(schema.expand(text))).rows
     t.teardown(() => Promise.all([client.end(), admin.end()]))

@@ -9,7 +9,8 @@ import { groupEvents, type BatchArguments, toHex } from '../../../lib/queue/post
 /**
  * Simulates processes that compete for one lock without notifications, on virtual time. Each statement takes 1 ms.
  *
- * @param reportsPlaces whether the server reports a waiter's position. The SQL functions before version 4 don't.
+ * @param reportsPlaces whether the server reports each waiter's position in the lock's queue. The SQL functions before
+ *   version 4 don't.
  */
 function sharedLock(t: Test, count: number, reportsPlaces = true) {
   const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] })

@@ -141,7 +141,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     })
     const done: unknown[] = []
     work.serve('note', (input: string) => done.push(input.slice(0, 20)), { durable: true, concurrency: 1 })
-    /** The inputs of the jobs that have run since the last call. */
+    /** Waits for the queued jobs to finish, and returns the inputs of the jobs that have run since the last call. */
     const drained = async (): Promise<unknown[]> => {
       await work.outcome(await work.enqueue('note', 'marker'))
       return done.splice(0).slice(0, -1)

@@ -36,7 +36,10 @@ async function start(t: Test, release: typeof present, url: string, { name }: Te
 
 type Member = Awaited<ReturnType<typeof start>>
 
-/** Exercises a lock, and the features that version 1 of the SQL functions lacks. */
+/**
+ * Checks that two processes can work together using deduplication, transactional enqueues, stores and locks. This
+ * covers the features that version 1 of the SQL functions lacks.
+ */
 async function cooperate(t: Test, producer: Member, worker: Member, name: string): Promise<void> {
   const { work, queue, url } = producer
   const deduped = await work.enqueue(name, 'a', { dedupe: 'id' })
@@ -61,7 +64,10 @@ t.test('alongside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
   t.teardown(() => server.remove())
   await sql(server.url, `create role plain login password '${password}'`)
   const plainUrl = server.url.replace('//telepathine:', '//plain:')
-  /** Creates a schema and applies the upgrades. The role is granted its privileges only once, before any upgrade. */
+  /**
+   * Creates a schema and applies the upgrades. The role `plain` is granted its privileges only once, before any
+   * upgrade.
+   */
   const migrated = async (create: typeof schemaSql, ...upgrades: (typeof schemaSql)[]): Promise<TestSchema> => {
     const schema = new TestSchema(server.url)
     const grants = [...create(schema.name).matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)

@@ -129,7 +129,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
       let revision = (await source.values.replace('g', 'k', 0, success)) as number
       await source.close()
       let engine: Engine | undefined
-      // The second reset happens while a process has the queue open.
+      // Reset the sequence twice: first while the queue is closed, then while a process has it open.
       for (const move of ['first', 'second']) {
         await schema.sql('alter sequence @.serials restart')
         engine ??= await openAs(t, open, schema)

@@ -37,7 +37,8 @@ for (const route of ['directly', 'through PgBouncer']) {
       await alter(`set synchronous_standby_names = 'standby'`)
       await until(async () => (await waiters()).length > 0)
 
-      // The second try finds the job from the first, which hasn't been replicated either.
+      // Add the job twice. The second try finds the row from the first, and must fail too, because that row hasn't been
+      // replicated.
       for (const attempt of ['first', 'second']) {
         let result: unknown
         void engine.add(job('k', { isKeyed: true })).then(
@@ -111,7 +112,8 @@ t.test('with a limit of three connections', { skip: noPostgres ?? false }, async
     const forgotten = await pids()
     relay.forget()
     const added = engine.add(job('lost')).catch((error: unknown) => error)
-    // A lease renewal may have hit the dead connection first.
+    // This write may succeed or fail, depending on whether a background lease renewal has already detected the dead
+    // connection.
     t.match(await lease('first').then(String, String), /^\d+$|stopped responding/)
     t.ok(await lease('second'))
     t.match(await added, { code: 'ERR_QUEUE', message: /no response/ })

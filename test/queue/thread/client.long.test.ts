@@ -32,7 +32,7 @@ t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? skipWith
 
   await t.test('does not spawn threads recursively if a preloaded file opens a queue', async (t) => {
     const cwd = t.testdir({
-      // The `threadId` check keeps a runaway chain of threads finite.
+      // The `threadId` check stops the recursion if each thread does spawn another one.
       'glue.cjs': `if (require('node:worker_threads').threadId < 4) {
         globalThis.queue = ${opened()}
         require('node:fs').appendFileSync('runs', 'x')

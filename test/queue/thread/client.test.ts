@@ -13,7 +13,10 @@ class FakeThread extends EventEmitter {
   /** Whether the thread keeps the process alive. */
   isReferenced = false
 
-  /** Creates an engine and its first thread. `next` resolves to the replacement thread. */
+  /**
+   * Creates an engine and its first fake thread. The returned `next` function waits for the engine to start a
+   * replacement thread.
+   */
   static async replaced(t: Test): Promise<{ engine: Engine; first: FakeThread; next: () => Promise<FakeThread> }> {
     // Keep the process alive, as a peer would, because nothing else does while a thread is being replaced.
     const peer = setInterval(() => undefined, 1_000)
@@ -230,7 +233,7 @@ t.test('a replacement thread retries starting a consumer until it succeeds or is
   second.done(await second.one('stopConsuming'))
   await stopping
   second.done(request)
-  // The consumer is stopped again, because it hadn't started yet the first time.
+  // The client sends a second stop request, because the first one arrived before the consumer had started.
   t.strictSame((await second.one('stopConsuming')).args, [request.serial])
 })
 

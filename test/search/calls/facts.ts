@@ -1,12 +1,12 @@
 import type { CallKind } from './plan.js'
 
-/** The facts that a program reports about its calls and handlers. */
+/** The observations (facts) that a test program reports about its calls and handlers. */
 export type CallFactData =
   | {
       readonly is: 'called'
       readonly id: number
       readonly kind: CallKind
-      /** Undefined if the call uses the default timeout. */
+      /** The call's timeout, or undefined if it uses the default. */
       readonly timeoutMs: number | undefined
       /** The delay until the call's signal aborts. */
       readonly abortMs: number | undefined
@@ -15,7 +15,10 @@ export type CallFactData =
       readonly idempotent: boolean
       readonly key: string | undefined
       readonly waits: boolean
-      /** Whether this is a small test call to a specific peer in a settled cluster. */
+      /**
+       * Whether this is a probe: a small call to a specific peer, which is made once the cluster has recovered from all
+       * faults and so must succeed.
+       */
       readonly isProbe: boolean
     }
   | { readonly is: 'executed'; readonly id: number; readonly input: number }
@@ -34,5 +37,5 @@ export type CallFactData =
     }
   /** The dispatcher has dropped `count` more pushes. */
   | { readonly is: 'dropped'; readonly count: number }
-  /** The resources that a process's calls still hold once the cluster has settled. */
+  /** The resources that a process's calls still hold once the cluster is idle. Every count should be 0. */
   | { readonly is: 'rested'; readonly held: Readonly<Record<string, number>> }

@@ -45,7 +45,8 @@ export class CallGenerator {
     const isBacklog = kind === 'push' && randomChance(this.#random, 0.4)
     const count = Math.min(isBacklog || this.#rollTrait('burst') ? this.#oneOf(10, 60) : wanted, 300, affordable)
     const hasSource = randomChance(this.#random, kind === 'stream' ? 0.9 : 0.1)
-    // A hanging push holds its slot until its deadline, so a queue of them would outlast the run.
+    // Pushes never hang, because a hanging push holds its slot until its deadline, so a queue of them would outlast the
+    // run.
     const hangs = hasSource && kind !== 'push' && this.#rollTrait('hang')
     const timeout = this.#oneOf(undefined, undefined, this.#randomDelayMs() + 1, 2_000, 30_000)
     const isEndless = hangs && timeout === undefined
@@ -75,7 +76,8 @@ export class CallGenerator {
   }
 
   /**
-   * Picks a delay that may end at any stage of a call: in transit, between fragments, in the queue or in the handler.
+   * Picks a random delay for a timeout or abort, which may fire at any stage of a call: in transit, between fragments,
+   * in the queue or in the handler.
    */
   #randomDelayMs(): number {
     return this.#random.below(this.#oneOf(3, 10, 100, 12_000))

@@ -12,11 +12,16 @@ export interface Chunk {
   readonly value: unknown
 }
 
-/** A program's call handlers. Each one behaves as its input specifies, and echoes the value in that input. */
+/**
+ * A test program's call handlers. Each call's input specifies how the handler behaves, and contains the value to echo.
+ */
 export class CallHandlers {
   /** Number of handlers that are waiting for a timer. */
   sleeping = 0
-  /** Number of stream sources that have neither finished nor been closed. */
+  /**
+   * Number of iterators and `Readable` streams that handlers have returned, and that haven't finished or been closed
+   * yet.
+   */
   openSources = 0
   mayBlock = true
   maySleep = true
@@ -33,7 +38,8 @@ export class CallHandlers {
     if (blocksMs !== undefined && this.mayBlock) {
       host.report({ is: 'stalled', ms: blocksMs })
       host.block(blocksMs)
-      // Simulated blocking only delays timers and I/O, so the handler has to wait for a timer.
+      // In a simulation, `block` returns immediately and only delays timers and I/O, so the handler has to wait for a
+      // timer to be affected.
       await this.#sleep(1)
     }
     if (takesMs > 0 && this.maySleep) await this.#sleep(takesMs)
@@ -71,7 +77,7 @@ export class CallHandlers {
     return readable
   }
 
-  /** Counts a stream source as open, and returns a function that marks it as closed. */
+  /** Increments `openSources`, and returns an idempotent function that decrements it again. */
   #trackSource(): () => void {
     let isOpen = true
     this.openSources++

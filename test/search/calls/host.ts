@@ -7,7 +7,10 @@ export interface CallHost {
   after(ms: number, run: () => void): void
   block(ms: number): void
   report(happening: FactData): void
-  /** Reports a fact from a handler, and runs any command that is waiting for a handler to run. */
+  /**
+   * Reports a fact from inside a handler. If a `react` command is waiting for a handler to run, this also runs that
+   * command.
+   */
   handle(happening: FactData): void
   nextId(): number
   /** Retains a received value so that it can be checked again later, and returns its ID. */

@@ -3,7 +3,10 @@ import type { RuleChecker } from '../model/rules.js'
 import type { SubModel, ProcessState, RunGroundTruth } from '../model/truth.js'
 import { defaultTimeoutMs } from './plan.js'
 
-/** Slightly less than the five minutes that a call waits for an unresponsive peer. */
+/**
+ * A call must survive its peers being unresponsive for this long. This is slightly less than the five minutes that the
+ * library waits.
+ */
 const maxSilenceMs = 290_000
 /** Deadlines are grouped into time buckets, so a call can time out up to one bucket late. */
 const deadlineToleranceMs = 300
@@ -42,7 +45,7 @@ export class CallModel implements SubModel {
     this.#check = check
   }
 
-  /** Records a network fault, which is assumed to last until the cluster settles. */
+  /** Records a network fault, which is assumed to last until the next `settle` step. */
   onNetworkFault(): void {
     this.#round.isNetworkHealthy = false
   }
@@ -153,8 +156,8 @@ export class CallModel implements SubModel {
   }
 
   /**
-   * Checks that accepted pushes ran. The caller doesn't learn which worker accepted a push, so any worker that exited
-   * later could have been holding it.
+   * Checks that every accepted push ran. The caller doesn't learn which worker accepted a push, so a push is exempt if
+   * any worker was killed after it was sent.
    */
   #checkPushes(): void {
     const { accepted, killedAt, stoppedAt, dropped } = this.#round
@@ -176,7 +179,7 @@ export class CallModel implements SubModel {
   }
 }
 
-/** Tracks what has happened since the cluster last settled. */
+/** Tracks what has happened in the current round, which started when the previous `settle` step finished. */
 class RoundState {
   /** The worker for each routing key. */
   readonly workers = new Map<string, ProcessState>()
@@ -198,7 +201,7 @@ class RoundState {
     if (fact.is === 'started' || fact.is === 'stopping' || fact.is === 'killed') this.#haveProcessesChanged = true
   }
 
-  /** Whether a caller's set of workers may have changed since the cluster settled. */
+  /** Whether the set of workers that a caller sees may have changed during this round. */
   mayHaveMembershipChanged(caller: ProcessState): boolean {
     return this.#haveProcessesChanged || this.#processesThatSawDeath.has(caller)
   }

@@ -18,7 +18,7 @@ export interface HandlerBehavior {
   /** How the handler streams its values. `chunks` is the number of values. */
   readonly source?: 'generator' | 'readable' | 'iterator' | 'emit'
   readonly chunks?: number
-  /** Whether the source hangs after its last value, instead of ending. */
+  /** Whether the handler's stream hangs after its last value, instead of ending. */
   readonly hangs?: boolean
 }
 
@@ -35,7 +35,10 @@ export interface CallCommand extends Payload, HandlerBehavior {
   readonly waits?: boolean
   /** The delay until the signal that all of these calls share is aborted. */
   readonly abortMs?: number
-  /** How long the reader of a stream or gather waits after each value. It stops early after `reads` values. */
+  /**
+   * How long the caller waits after reading each value from `stream()` or `gather()`. If `reads` is set, the caller
+   * stops after that many values.
+   */
   readonly readMs?: number
   readonly reads?: number
 }

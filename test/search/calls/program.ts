@@ -5,7 +5,10 @@ import { CallHandlers, type Chunk, type CallInput } from './handlers.js'
 import type { CallHost } from './host.js'
 import type { CallCommand, CallLimits } from './plan.js'
 
-/** How long handlers stay slow once the cluster starts to settle. After that, the overload ends. */
+/**
+ * Handlers stay slow for this long after a `settle` step starts. They then stop sleeping, so that the backlog of calls
+ * can clear.
+ */
 const overloadDurationMs = 40_000
 /** An upper bound on the number of workers in any run. */
 const maxGatherResponses = 100
@@ -13,7 +16,7 @@ const maxGatherResponses = 100
 const maxCopiedBytes = 48 << 10
 const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fails: false, idempotent: false } as const
 
-/** The part of a program that makes and serves calls. */
+/** The part of the test program that makes and serves calls. */
 export class CallProgram {
   readonly #host: CallHost
   readonly #work: Dispatcher
@@ -52,7 +55,10 @@ export class CallProgram {
     return this.#work.stop()
   }
 
-  /** Called when the cluster starts to settle. Handlers stop blocking now, and stop sleeping after `overloadMs`. */
+  /**
+   * Called when a `settle` step starts. Handlers stop blocking the event loop now, and stop sleeping after
+   * `overloadDurationMs`.
+   */
   disarm(): void {
     const settleCount = this.#settleCount
     this.#handlers.mayBlock = false
@@ -79,7 +85,7 @@ export class CallProgram {
   }
 
   #reportDropped(): void {
-    // Earlier releases don't count dropped pushes.
+    // Earlier releases don't have the `dropped` counter.
     const { dropped = 0 } = this.#work.stats as Partial<WorkStats>
     if (dropped > this.#dropped) this.#host.report({ is: 'dropped', count: dropped - this.#dropped })
     this.#dropped = dropped
@@ -94,7 +100,8 @@ export class CallProgram {
     report({ is: 'called', id, kind, ...times, idempotent, key, waits, isProbe: options.target !== undefined })
     this.#openCalls++
     const outcome = this.#collectResults(command, [id, command, value], { ...options, timeout, idempotent })
-    // A call that waits for capacity encodes its input later, so its value must not be overwritten.
+    // Overwrite the input to check that the library copied it. Skip this for a call that waits for capacity, because it
+    // encodes its input later.
     if (command.size <= maxCopiedBytes && !waits) overwriteBuffers(value)
     try {
       const results = await outcome
@@ -108,7 +115,7 @@ export class CallProgram {
       report({ is: 'failed', id, code: String(code), maybeExecuted })
     }
     this.#openCalls--
-    // This is treated as activity, because the worker only learns a moment later that the call has ended.
+    // Count the end of the call as activity, because the worker only learns of it a moment later.
     this.#activityCount++
   }
 

@@ -1,5 +1,6 @@
 /**
- * Checks the history of jobs that use `dedupe`. Each `enqueue` call has its own input, but several can share a token.
+ * Checks the history of jobs that use `dedupe`. Each `enqueue` call has its own input, but deduplicated calls return
+ * the same token (job ID).
  */
 import type { CommandCall, DurableHistory, Execution } from './history.js'
 import type { JobStep, World } from './plan.js'
@@ -50,13 +51,16 @@ class DedupeIdModel {
       const isDue = from >= call.from + call.command.delay - 1
       this.#check('early', isDue, from, () => `job ${subject} began before its delay had ended`)
     }
-    // A job that is added after a cancellation doesn't wait for its predecessor, and a retried dead letter isn't
-    // ordered.
+    // Overlap is allowed in two cases: a job that is added after a cancellation doesn't wait for the canceled job, and
+    // a retried dead letter can run at any time.
     if (before === undefined || this.#wasCalled(['retry'], from) || this.#wasCancelled(before.subject, from)) return
     this.#check('successor', before.to <= from, from, () => `job ${subject} began while job ${before.subject} ran`)
   }
 
-  /** Checks that the run that produced a call's outcome started after the call, and used the correct input. */
+  /**
+   * Checks the outcome of an `enqueue` call. The run that produced it must have started after the call, and must have
+   * used the correct input.
+   */
   #checkOutcome(call: CommandCall<JobStep>): void {
     const history = this.#history
     const { job, dedupe } = call.command
@@ -81,12 +85,13 @@ class DedupeIdModel {
   }
 
   /**
-   * Checks that `enqueue` only returned a new token if the previous job had already been claimed by a worker or had
+   * Checks that `enqueue` returned the previous job's token, unless a worker had already claimed that job or it had
    * ended.
    */
   #checkToken(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
     const [token, until] = [before.response?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
-    // A claimed job may still be waiting for its process, or for the slot of a canceled handler.
+    // In these cases a job can be claimed without having started, because it is waiting for its process or for a
+    // canceled handler to free its slot.
     const hadFault =
       this.#history.hadFault(['stall', 'cut', 'away', 'fail'], 0, until) ||
       this.#history.processes.some(({ leavesAt }) => leavesAt <= until) ||
@@ -104,7 +109,10 @@ class DedupeIdModel {
     )
   }
 
-  /** Whether a waiting job may have expired by this time, or lost its last attempt when a worker was killed. */
+  /**
+   * Whether a waiting job may have ended without running by this time, because it expired or because its worker was
+   * killed on its last attempt.
+   */
   #mayHaveEndedWithoutRun(at: number): boolean {
     return (
       this.#history.processes.some(({ wasKilled, to }) => wasKilled && to <= at) ||

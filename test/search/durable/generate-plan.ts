@@ -1,4 +1,6 @@
-/** Generates a plan for durable work. Each run first picks which commands and faults to include. */
+/**
+ * Generates a random test plan for durable jobs. Each plan includes only a random subset of the commands and faults.
+ */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import { scheduleIds, type Command, type Fault, type JobStep, type Plan, type Step, type World } from './plan.js'
 import { varyStop } from '../shutdown.js'
@@ -36,7 +38,10 @@ class DurableStepGenerator {
   readonly #faults: readonly FaultKind[]
   readonly #random: Random
   readonly #steps: Step[] = []
-  /** A schedule is never redefined, so that all of its scheduled times are known. */
+  /**
+   * The command that created each schedule, by ID. It is reused so that a schedule never changes, which lets the checks
+   * compute all of its scheduled times.
+   */
   readonly #schedules = new Map<string, Command>()
   readonly #dedupedJobs = new Set<number>()
   #jobCount = 0
@@ -94,8 +99,8 @@ class DurableStepGenerator {
   }
 
   /**
-   * Adds a job that kills its workers, surrounded by healthy jobs. One of those may run for longer than its quarantine
-   * slot lasts.
+   * Adds a job that kills its workers, with healthy jobs before and after it. One healthy job may run for over a
+   * minute, which is longer than a quarantined job can block the next one.
    */
   #addPoisonJob(machine: number): void {
     this.#poisonJobsLeft--

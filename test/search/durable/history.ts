@@ -14,16 +14,19 @@ export interface ProcessLifetime extends Span {
   readonly machine: number
   /** When the process started to shut down, or was killed. */
   leavesAt: number
-  /** The time after which the shutting-down process may no longer start jobs. */
+  /** The time after which the process must not start any more jobs, because it is shutting down. */
   drainEndsAt?: number
-  /** The earliest time at which an explicit `grace` period of one of its `stop()` calls ends. */
+  /** The earliest deadline among the process's `stop()` calls that passed an explicit `grace` period. */
   graceEndsAt?: number
   wasKilled: boolean
   /** The number of the job that killed the process. */
   killedByJob?: number
 }
 
-/** A command, from the call until its response. If there is no response, it may or may not have taken effect. */
+/**
+ * One execution of a command, from the call until its response. A command without a response may or may not have taken
+ * effect.
+ */
 export interface CommandCall<C extends Command = Command> extends Span {
   readonly command: C
   readonly by: ProcessLifetime
@@ -31,11 +34,12 @@ export interface CommandCall<C extends Command = Command> extends Span {
 }
 
 /**
- * One run of a job handler, or of a function that holds a lock. It also ends if its process exits or its signal aborts.
+ * One run of a job handler, or of a function that holds a lock. It ends when the function settles, its process exits or
+ * its signal aborts.
  */
 export interface Execution extends Span {
   readonly by: ProcessLifetime
-  /** A job's number, a scheduled job's `call.key`, or a lock's name. */
+  /** Identifies what ran: a job's number, a scheduled job's `call.key`, or a lock's name. */
   readonly subject: number | string
   /** The job's attempt number, or the lock's fencing token. */
   readonly count: number
@@ -44,7 +48,10 @@ export interface Execution extends Span {
   wasWithdrawn?: boolean
 }
 
-/** A job's outcome, as read by the fault-free observer process. `code` is undefined if the job succeeded. */
+/**
+ * A job's outcome, as read by a monitoring process that is exempt from faults. `code` is undefined if the job
+ * succeeded.
+ */
 export interface ObservedOutcome {
   readonly at: number
   readonly job: number
@@ -64,9 +71,12 @@ export class DurableHistory {
   readonly holds: Execution[] = []
   readonly outcomes: ObservedOutcome[] = []
   readonly faults: FaultSpan[] = []
-  /** Unexpected errors that programs received. */
+  /** Unexpected errors that the test programs received. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
-  /** After this time there are no faults, paused job names or rate limits, and every machine has a running process. */
+  /**
+   * When the final, fault-free phase starts. From then on, no job name is paused or rate limited, and every machine has
+   * a running process.
+   */
   healedAt = Infinity
   endedAt = Infinity
 

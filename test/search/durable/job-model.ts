@@ -5,9 +5,9 @@ import type { Check } from './rules.js'
 
 /** A rate limit allows a burst of this many milliseconds' worth of jobs. */
 const burstMs = 100
-/** A job is quarantined once it has lost this many workers. */
+/** A job is quarantined once this many workers have died while running it. */
 const maxWorkerLosses = 2
-/** The longest time that a quarantined job can prevent the next one from starting. */
+/** The longest time that a running quarantined job can prevent the next quarantined job from starting. */
 const quarantineSlotMs = 60_000
 
 export class JobModel {
@@ -48,7 +48,8 @@ export class JobModel {
   }
 
   /**
-   * Whether a retried `enqueue` may have created a second job, because the first one with that key was already removed.
+   * Whether a retried `enqueue` may have created a second job, because the first job with the same idempotency key had
+   * already been removed.
    */
   #mayBeDuplicated({ command, from, to, by }: CommandCall<JobStep>): boolean {
     const isLate = to - from >= this.#world.keepMs || this.#history.hadFault(['jump'], from, to)
@@ -64,7 +65,7 @@ export class JobModel {
     const history = this.#history
     if (response === undefined || this.#mayBeDuplicated(enqueue)) return
     const seen = history.outcomes.filter((each) => each.job === job)
-    // The outcome may already have been removed by the time the token is known.
+    // The outcome may already have been removed by the time `enqueue` returns the job's token.
     const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayBeAffectedByClockJump(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#getCallsForJob(job, 'retry', 'discard', 'cancel')
@@ -76,7 +77,7 @@ export class JobModel {
       this.#check('outcome', isTrue, at, () => `job ${job} has the outcome ${code ?? 'done'} without a cause`)
       const before = seen[i - 1]
       if (before === undefined) return
-      // Any failed job may be a dead letter, whose outcome can change.
+      // Any failed job may be a dead letter, so retrying, discarding or canceling it can change its outcome.
       const isChanged = changes.some((call) => call.from <= at && call.response?.value !== false)
       const mayChange = before.code !== undefined && isChanged
       this.#check('outcome', mayChange, at, () => `the outcome of job ${job} went from ${before.code} to ${code}`)
@@ -124,9 +125,11 @@ export class JobModel {
     if (!history.hadFault(['fail', 'away'], from, Infinity)) {
       this.#check('attempts', isWithin, from, () => `job ${job} was begun ${counted.length} times, of ${attempts}`)
     }
-    // With latency or these faults, a crash can occur after a job is delivered but before its handler starts.
+    // Skip the remaining checks if there is latency or one of these faults, because a crash could then use up an
+    // attempt before the handler starts.
     if (this.#world.latencyMs[1] > 0 || history.hadFault(['stall', 'fail', 'away'], from, Infinity)) return
-    // A job can kill its process before other jobs in the same batch start, but only until those are quarantined.
+    // A job that kills its process also uses up an attempt for the unstarted jobs in the same batch. This stops once
+    // those jobs are quarantined.
     const kills = history.processes.filter(({ killedByJob, to }) => killedByJob !== undefined && to >= from).length
     const unstarted = Math.min(kills, maxWorkerLosses * (retries + 1))
     runs.forEach(({ count, from: at }, earlier) => {
@@ -163,7 +166,7 @@ export class JobModel {
     const { processes, outcomes, endedAt } = this.#history
     const [killer, ...others] = new Set(processes.flatMap((life) => (life.wasKilled ? [life.killedByJob] : [])))
     if (killer === undefined || others.length > 0 || this.#getCallsForJob(killer, 'retry').length > 0) return
-    // While the queue is failing, a process that shuts down may be unable to return its jobs.
+    // While the queue is failing, a process that shuts down may be unable to return its jobs to the queue.
     if (this.#history.hadFault(['fail', 'away'], 0, Infinity)) return
     for (const [job, { command }] of this.#enqueues) {
       if (job === killer || command.attempts < 5 || command.throws > 0 || command.dedupe !== undefined) continue
@@ -180,7 +183,7 @@ export class JobModel {
     for (const first of after) {
       const enqueue = this.#enqueues.get(first) as CommandCall<JobStep>
       const seen = history.outcomes.filter((each) => each.job === first)
-      // A dependency whose token is unknown is treated as finished.
+      // If the queue no longer knows a dependency's token, it treats that dependency as finished.
       const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
       const storedAt = Math.min(to, run.from)
       if (storedAt >= endedAt + this.#world.keepMs - this.#maxStartDelayMs) continue
@@ -255,7 +258,10 @@ export function checkRetries(runs: readonly Execution[], check: Check): void {
   }
 }
 
-/** Returns each confirmed setting, with the time until which it was definitely in effect. */
+/**
+ * Returns each call that changed a setting (a pause or a rate limit) and got a response, with the time until which that
+ * setting was definitely in effect.
+ */
 function settingsInEffect<C extends CommandCall>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
   return calls
     .filter(({ response }) => response !== undefined)

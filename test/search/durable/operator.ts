@@ -9,7 +9,10 @@ import { DurableHistory } from './history.js'
 import type { Fault, Plan, Step } from './plan.js'
 import { DurableProgram, type DurableContext } from './program.js'
 
-/** How often outcomes are polled. This is shorter than the lowest `keep` option. */
+/**
+ * How often job outcomes are polled. This is shorter than the lowest `keep` option, so that no outcome is removed
+ * before it is read.
+ */
 const pollIntervalMs = 500
 /** Time limit for all jobs to finish after the last fault. */
 const settleTimeoutMs = 600_000
@@ -28,7 +31,10 @@ class DurableOperator {
   readonly #sim: Simulation
   readonly #context: DurableContext
   readonly #programs: DurableProgram[]
-  /** A fault-free peer that only reads outcomes. It doesn't serve jobs or run schedules. */
+  /**
+   * The dispatcher of an extra peer that is exempt from faults and only reads job outcomes. It doesn't serve jobs or
+   * run schedules.
+   */
   readonly #outcomeReader: Dispatcher
   readonly #lastOutcomeByJob = new Map<number, string>()
   /** The faults that are currently active, by kind and machine. */
@@ -59,7 +65,8 @@ class DurableOperator {
     queue.setFaults({ latencyMs: world.latencyMs })
     this.#programs = sim.peers.slice(0, -1).map((peer, machine) => new DurableProgram(this.#context, machine, peer))
     queue.of(observer).setFaults({})
-    // Without `records`, the observer runs no schedules, so scheduled times are missed while all programs are down.
+    // Remove the engine's `records` capability so that this peer runs no schedules. Scheduled times are then missed
+    // while all test processes are down.
     Object.assign(queue.of(observer).engine, { records: undefined })
     this.#outcomeReader = new Dispatcher(observer, { queue })
     observer.every(pollIntervalMs, () => tokens.forEach((token, job) => this.#pollOutcome(job, token)))
@@ -100,7 +107,8 @@ class DurableOperator {
     if (!program.isRunning) return
     switch (step.op) {
       case 'crash':
-        // Let pending promises settle, so that only latency can put a kill between a queue operation and its response.
+        // Let pending promises settle first, so that a kill only falls between a queue operation and its response if
+        // the queue has latency.
         await this.#activeFaults.wait(0)
         program.recordExit(true)
         return this.#sim.crash(machine)

@@ -1,4 +1,7 @@
-/** The configuration of a durable work plan. Plans are plain data, and skip any step whose machine has no process. */
+/**
+ * The configuration of a test plan for durable jobs. A plan is plain data, and a step is skipped if its machine has no
+ * running process.
+ */
 import type { StopStep } from '../shutdown.js'
 
 export interface World {
@@ -22,10 +25,13 @@ export interface JobStep {
   readonly delay: number
   readonly attempts: number
   readonly priority: number
-  /** Whether the job has a key, in which case the program retries a failed `enqueue` once. */
+  /** Whether the job has an idempotency key. If so, the test program retries a failed `enqueue` once. */
   readonly isKeyed: boolean
   readonly after: readonly number[]
-  /** A job with `dedupe` has no key or dependencies, and no other job depends on it. */
+  /**
+   * The job's deduplication options. A deduplicated job has no idempotency key or dependencies, and no other job
+   * depends on it.
+   */
   readonly dedupe?: { readonly id: string; readonly replace: boolean }
   readonly expiresInMs?: number
   readonly takesMs: number
@@ -33,7 +39,7 @@ export interface JobStep {
   readonly throws: number
   /** Whether the handler stops early when its signal aborts. */
   readonly heeds: boolean
-  /** Each attempt kills its process after this time, and a supervisor starts a new one. */
+  /** If set, each attempt kills its process after this time, and a simulated supervisor then starts a new process. */
   readonly killsInMs?: number
 }
 
@@ -49,7 +55,7 @@ export interface ScheduleStep {
   readonly takesMs: number
 }
 
-/** An operation that a program performs. */
+/** An operation that a test program performs. */
 export type Command =
   | JobStep
   | ScheduleStep

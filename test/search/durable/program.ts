@@ -10,7 +10,7 @@ import { runStop, type StopStep } from '../shutdown.js'
 /** The errors that a command may receive while the queue is failing or its process is shutting down. */
 const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
 
-/** The state that all programs in a run share. */
+/** The state that all test programs in a run share. */
 export interface DurableContext {
   readonly world: World
   readonly queue: MemoryQueue
@@ -23,7 +23,10 @@ export interface DurableContext {
   crash(machine: number): void
 }
 
-/** One process, which serves all job names and runs commands. It records both in the history. */
+/**
+ * The test program for one process, which serves all job names and runs the plan's commands. It records handler runs
+ * and commands in the history.
+ */
 export class DurableProgram {
   readonly life: ProcessLifetime
   readonly queue: MemoryQueue
@@ -208,7 +211,10 @@ export class DurableProgram {
     for (const work of [...handlers, ...holds]) if (work.by === life) work.to = Math.min(work.to, life.to)
   }
 
-  /** This has to be checked because a killed process's promises can still settle. */
+  /**
+   * Whether the process hasn't exited yet. Callbacks must check this, because a killed process's promises can still
+   * settle in a simulation.
+   */
   get #isAlive(): boolean {
     return this.life.to === Infinity
   }

@@ -5,7 +5,7 @@ import { faultFreeMs } from './operator.js'
 import type { ScheduleStep } from './plan.js'
 import type { Check } from './rules.js'
 
-/** A scheduled time is missed if no peer is running during this period after it. */
+/** A scheduled time is treated as missed if no peer runs within this many milliseconds after it. */
 const missedAfterMs = 10_000
 /** The scheduler rounds to whole milliseconds. */
 const roundingMs = 2
@@ -43,7 +43,8 @@ function checkTimes(
   const { id, everyMs, missed, overlap } = command
   const { endedAt } = history
   const hasJumped = history.hadFault(['jump'], 0, Infinity)
-  // With `missed: 'all'`, a forward clock jump has already produced the jobs for all times up to the skewed time.
+  // With `missed: 'all'`, a forward clock jump enqueues the jobs for all times up to the skewed time early, so the
+  // checks below don't apply.
   if (hasJumped && missed === 'all') return
   const isStillFiring = [...byTime.keys()].some((time) => time > endedAt - faultFreeMs && time <= endedAt)
   check('times', isStillFiring, endedAt, () => `${id} gave no job in the last ${faultFreeMs} ms`)
@@ -54,13 +55,15 @@ function checkTimes(
       `${id} gave ${hasJob ? 'a' : 'no'} job for ${new Date(time).toISOString()}, with missed: ${missed}`
     const isMissed = !wasAnyProcessUp(history, time, time + missedAfterMs + roundingMs)
     if (isMissed && (missed !== 'all' || overlap === 'skip')) {
-      // A peer that starts before the next scheduled time sees this one as the last missed time.
+      // If a peer starts before the next scheduled time, `time` is the most recent missed time, so it may still get a
+      // job.
       const mayBeLast = missed !== 'none' && wasAnyProcessUp(history, time, time + everyMs)
       check('missed', mayBeLast || !hasJob, time, message)
     }
     if (overlap === 'skip') continue
     const decidedAt = getSchedulingDeadline(history, to, time)
-    // A peer that starts later treats this time as missed, and may decide sooner than a running peer that has a fault.
+    // A peer that starts too late for `time` treats it as missed, and may skip it before a running peer that is slowed
+    // by a fault enqueues the job.
     const isInTime = !history.processes.some(
       ({ from }) => from > time + missedAfterMs - roundingMs && from <= decidedAt,
     )
@@ -75,7 +78,8 @@ function wasAnyProcessUp({ processes }: DurableHistory, from: number, to: number
 }
 
 /**
- * Returns the time by which some process, allowing for its faults, must have enqueued or skipped the job for `time`.
+ * Returns the deadline by which some process must have either enqueued or skipped the job for `time`, allowing for that
+ * process's faults.
  */
 function getSchedulingDeadline({ processes, faults }: DurableHistory, definedAt: number, time: number): number {
   return Math.min(

@@ -1,7 +1,7 @@
 import type { DurableHistory } from './history.js'
 import type { Check } from './rules.js'
 
-/** A shutdown checks its deadlines periodically, so it can be this late. */
+/** A shutdown polls its deadlines, so it can abort a job this long after the grace period ends. */
 const graceToleranceMs = 11
 
 export function checkShutdowns(history: DurableHistory, check: Check): void {

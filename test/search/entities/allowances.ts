@@ -12,10 +12,16 @@ import type { World } from './plan.js'
 export const leaseFaults = ['stall', 'away', 'fail', 'slow', 'late'] as const
 /** The number of machines that act as seed peers in a simulation. */
 const seedPeerCount = 3
-/** A method is abandoned if it keeps running this long after it was aborted, or while its entity needs to move. */
+/**
+ * The host stops waiting for (abandons) a method that keeps running this long after it was aborted, or for this long
+ * while its entity needs to move.
+ */
 const abandonAfterMs = 30_000
 
-/** Implements the exceptions that the entity guarantees list. The rules allow no others. */
+/**
+ * Determines when one of the documented exceptions to the entity guarantees applies. The checks allow no other
+ * exceptions.
+ */
 export class GuaranteeExceptions {
   readonly world: World
   readonly history: EntityHistory
@@ -43,16 +49,17 @@ export class GuaranteeExceptions {
   }
 
   /**
-   * The time from which each key must have a single owner and lose no state. Without a queue, a run with faults only
-   * guarantees this once they have healed.
+   * The time from which each key must have a single owner and lose no state. This is normally 0, but a run that has
+   * faults and no queue only guarantees it after the cluster has recovered.
    */
   get guaranteedFrom(): number {
     return this.world.hasQueue || this.isGraceful ? 0 : this.history.healedAt
   }
 
   /**
-   * Returns the earliest time at which other peers may have taken over this live owner's entity because its port
-   * refused connections, or `at` if they can't have.
+   * Returns the earliest time at which another peer may have taken over this instance's entity, or `at` if none can
+   * have. Peers can take over from a running owner if its port refuses connections, because they assume that it has
+   * died.
    */
   replacedSince({ by }: Instance, at: number): number {
     const { leaseMS, waitForLease } = this.world
@@ -60,7 +67,9 @@ export class GuaranteeExceptions {
     return refuseFault === undefined ? at : Math.max(refuseFault.from, at - leaseMS)
   }
 
-  /** Returns the earliest time whose state an instance may still return at time `at`. */
+  /**
+   * Returns how stale a read from this instance at time `at` may be, as the earliest time whose state it may return.
+   */
   staleSince(instance: Instance, at: number): number {
     return Math.min(at, Math.max(this.replacedSince(instance, at), this.successorOpenedAt(instance)))
   }
@@ -76,15 +85,16 @@ export class GuaranteeExceptions {
     const { history, world } = this
     const { machine } = instance.by
     if (this.replacedSince(instance, at) < at) return this.#markUsed('two:refuse')
-    // Even a short stall can lose a lease if earlier renewals have failed.
+    // Even a short stall can cost a process its lease if other faults have made earlier renewals fail.
     const isShaky = history.faultsBetween(leaseFaults, at - world.leaseMS, at, machine).length > 1
     const stalls = history.faultsBetween(['stall'], at - 1, at, machine)
     return stalls.some(({ from }) => isShaky || at - from >= world.leaseMS / 2) && this.#markUsed('two:stall')
   }
 
   /**
-   * Whether a listener may receive this call's event before it is notified of a gap. This is a known issue: an owner
-   * that was replaced because its port refused connections still sends events that don't require a write.
+   * Whether this call's event may come from an owner that was already replaced because its port refused connections. As
+   * a known issue, such an owner still sends events that don't require a write, so a listener may receive one before it
+   * is told that it missed events.
    */
   isEventOfReplacedOwner(call: EntityCall | undefined): boolean {
     const run = call?.runs[0]
@@ -92,7 +102,7 @@ export class GuaranteeExceptions {
     return this.world.hasQueue && this.staleSince(run.instance, run.to) < run.to && this.#markUsed('gap:refuse')
   }
 
-  /** Whether a method or hook may have been abandoned by time `at`. */
+  /** Whether the host may have stopped waiting for a method or hook by time `at`, even though it is still running. */
   mayBeAbandoned({ instance, from, abortedAt }: MethodRun, at: number): boolean {
     const { history, world } = this
     const { machine, leavesAt, grace } = instance.by

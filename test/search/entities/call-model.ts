@@ -56,8 +56,8 @@ function checkOutcome(allowances: GuaranteeExceptions, call: EntityCall, check: 
 }
 
 /**
- * Whether a call would have failed even without a handoff, or overlapped a method that is too slow for a handoff to
- * wait for.
+ * Whether a call's failure is acceptable in a run with only graceful joins and shutdowns. It is if the call would have
+ * failed even without a handoff, or if it overlapped a method that is too slow for a handoff to wait for.
  */
 function wouldFailAnyway({ world, history }: GuaranteeExceptions, { step, by, from, to, error }: EntityCall): boolean {
   if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000 || step.surge !== undefined) return true
@@ -71,7 +71,10 @@ function wouldFailAnyway({ world, history }: GuaranteeExceptions, { step, by, fr
   return error?.code === 'ERR_TIMEOUT' && busyMs > step.timeout / 2
 }
 
-/** Converts a call to a register operation, or returns undefined if it neither changed nor returned the state. */
+/**
+ * Converts a call to an operation for the linearizability check. Returns undefined if the call neither changed nor
+ * returned the state.
+ */
 function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operation | undefined {
   const { history } = allowances
   const { id, step, from, to, response, error } = call
@@ -91,7 +94,10 @@ function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operati
   return { id, from: run.from, to: heardAt, until: next?.from ?? Infinity, found, left }
 }
 
-/** Allows a read on an owner whose port refuses connections to return the state from when that owner was replaced. */
+/**
+ * Moves a read's start time back to when its owner may have been replaced, because an owner whose port refuses
+ * connections may return stale state.
+ */
 function allowStaleRead(allowances: GuaranteeExceptions, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]
   if (run === undefined || operation.found !== operation.left) return operation

@@ -14,9 +14,12 @@ const known = {
 }
 
 /**
- * Checks a history with four calls. The owner writes (1), and then its port starts refusing connections. A successor
- * deletes the state (2), which the listener misses. The old owner then runs another call (3), and the successor writes
- * (4).
+ * Builds and checks a history of four calls to one entity:
+ *
+ * 1. The owner writes the state, and then its port starts refusing connections.
+ * 2. A new owner deletes the state, and the listener misses that event.
+ * 3. The old owner runs another call.
+ * 4. The new owner writes the state.
  */
 function judge(changes: Partial<typeof known>) {
   const { refusingMachine, waitForLease, replacedAt, lateMethod, later } = { ...known, ...changes }

@@ -18,7 +18,10 @@ function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, n
   const { history, guaranteedFrom } = allowances
   const known = new Set<number>()
   let last: EntityCall | undefined
-  /** The state that the next event's call must have found, or undefined if a gap was reported. */
+  /**
+   * The state that the call behind the next event must have read, or undefined after the listener was told that it
+   * missed events.
+   */
   let expected: number | undefined
   for (const { at, id } of heard) {
     if (id === 'missed') {
@@ -40,7 +43,8 @@ function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, n
     }
     known.add(id)
     last = call
-    // After an excused event, the gap must still be reported.
+    // An event from a replaced owner is tolerated, but doesn't change `expected`, because the listener must still be
+    // told about the gap.
     if (!isExcused) expected = call && valueAfter(call)
   }
 }
@@ -54,7 +58,10 @@ function isKnownToFollow({ calls }: EntityHistory, later: EntityCall, earlier: E
   return false
 }
 
-/** Checks that a listener either receives each confirmed change, or is notified of a gap before any later change. */
+/**
+ * Checks that a listener either receives the event for each successful write, or is told that it missed events before
+ * it receives any later one.
+ */
 function checkGaps(allowances: GuaranteeExceptions, listener: Listener, name: string, check: Check): void {
   const { history, guaranteedFrom } = allowances
   const { key, readyAt, heard } = listener

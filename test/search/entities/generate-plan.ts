@@ -1,4 +1,4 @@
-/** Generates a plan for entities. Each run first picks which methods and faults to include. */
+/** Generates a random test plan for entities. Each plan includes only a random subset of the methods and faults. */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import {
   recoveryTimeMs,
@@ -57,7 +57,7 @@ export function generatePlan(seed: number): Plan {
 function generateOverloadPlan(baseWorld: World, random: Random): Plan {
   const oneOf = <T>(...items: T[]): T => pick(random, items) as T
   const world = { ...baseWorld, keys: 3, nests: false, maxWaiting: 10_000, maxPending: oneOf(30, 10_000) }
-  // Without a queue, hosts first wait for their seeds.
+  // Without a queue, hosts wait for their seeds at startup, so start the overload after that.
   const steps: Step[] = [{ op: 'wait', ms: 6_000 }]
   for (let left = oneOf(1, 2); left > 0; left--) {
     const isQueue = world.hasQueue && randomChance(random, 0.5)
@@ -106,7 +106,7 @@ class EntityStepGenerator {
       else this.#addStep(this.#randomMachine(), { op: 'start' })
       this.#addWait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
     }
-    // No call follows this handoff, so only `keepOpen` can reopen an entity.
+    // End with a handoff that no call follows, so that an entity only reopens if it used `keepOpen`.
     if (this.#features.includes('keep')) {
       this.#addWait(20_000)
       this.#addStep(
@@ -134,7 +134,7 @@ class EntityStepGenerator {
       const op = this.#oneOf<'refuse' | 'stall' | 'cut'>('refuse', 'refuse', 'stall', 'cut')
       const ms = op !== 'refuse' || waitForLease ? leaseMS + 4_000 : this.#oneOf(300, 1_500)
       const fault = op === 'refuse' ? { op, ms, isMutual: true } : { op, ms }
-      // Sometimes start the fault before the load. The same fault is then ignored when it is added again below.
+      // Sometimes start the fault before the load. The identical step that is added below then has no effect.
       if (op === 'refuse' && randomChance(this.#random, 0.5)) this.#addStep(machine, fault)
       for (const caller of this.#allMachines()) this.#addLoad(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
       this.#addWait(this.#random.below(100))
@@ -145,13 +145,16 @@ class EntityStepGenerator {
         this.#addStep(machine, { op: 'away', ms })
       }
       this.#addWait(ms + this.#oneOf(500, 3_000))
-      // Restart the hosts, because they stop treating a refused connection as a death once that has proved wrong.
+      // Restart the hosts, because a host stops assuming that a refused connection means a dead peer once that
+      // assumption has proved wrong.
       if (op === 'refuse') this.#addGracefulRestarts(this.#allMachines())
     }
     return this.#steps
   }
 
-  /** Starts reads that are still running at the next step, with a timeout long enough to outlast a stall. */
+  /**
+   * Adds slow reads that are still running when the next step starts. Their timeout is long enough to outlast a stall.
+   */
   #startReads(machine: number): void {
     for (let key = 0; key < this.#world.keys; key++) {
       this.#addStep(machine, { op: 'call', key, method: 'read', takesMs: 100, heeds: false, timeout: 20_000 })
@@ -174,7 +177,8 @@ class EntityStepGenerator {
   }
 
   #addLoad(machine: number, ms: number, calls = this.#oneOf(10, 30, 60)): void {
-    // A write closes an instance that has been replaced, so only a read-only load keeps a stale instance open.
+    // Sometimes use only reads. A write closes an instance whose owner has been replaced, so only a read-only load
+    // keeps a stale instance open.
     const methods = this.#oneOf(this.#methods, this.#methods, ['read' as const])
     const everyMs = Math.max(2, ms / calls)
     this.#addStep(machine, { op: 'load', ms, everyMs, methods, takesMs: this.#oneOf(0, 0, 5, 30) })

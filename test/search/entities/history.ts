@@ -1,6 +1,6 @@
 /**
- * A process in the history of an entity run. All times in the history are milliseconds since the run started, without
- * clock skew. They are unique, so they also order the events within one virtual instant.
+ * The lifetime of a process in an entity test. All times in this file are milliseconds since the run started, without
+ * clock skew. No two times are equal, so they also order events that happen at the same virtual time.
  */
 import type { Violation } from '../../../simulation/checks/checker.js'
 import type { ProcessLifetime, Span } from '../durable/history.js'
@@ -11,7 +11,7 @@ export interface EntityProcess extends ProcessLifetime {
   grace: number
 }
 
-/** The state that a method found, which is also its return value. */
+/** The entity's state at the moment that a method started. The method returns this to its caller. */
 export interface ObservedState {
   /** The ID of the call that wrote the state, or 0 if the state is new or was deleted. */
   readonly last: number
@@ -20,7 +20,7 @@ export interface ObservedState {
 
 /** A call, from its start until its response or error. If it has neither, the calling process was killed. */
 export interface EntityCall extends Span {
-  /** IDs start at 1. */
+  /** The call's ID, starting at 1. */
   readonly id: number
   readonly step: CallStep
   readonly by: EntityProcess
@@ -30,7 +30,10 @@ export interface EntityCall extends Span {
   error?: { readonly code: string; readonly maybeExecuted: boolean; readonly message: string }
 }
 
-/** Returns the register's value after a call, assuming that the call takes effect. */
+/**
+ * Returns the entity's value after a call, assuming that the call takes effect. The value is the ID of the last call
+ * that wrote it, or 0.
+ */
 export function valueAfter({ id, step: { method }, runs }: EntityCall): number {
   if (method === 'read' || method === 'throw') return runs[0]?.saw ?? 0
   return method === 'delete' ? 0 : id
@@ -53,7 +56,10 @@ export interface MethodRun extends Span {
   abortedAt: number
 }
 
-/** An event that a listener received, identified by the call that emitted it, or a notification of missed events. */
+/**
+ * An event that a listener received. `id` is the ID of the call that emitted it, or `missed` if the listener was told
+ * that it missed events.
+ */
 export type ReceivedEvent = { readonly at: number; readonly id: number | 'missed' }
 
 export interface Listener extends Span {
@@ -77,7 +83,7 @@ export class EntityHistory {
   readonly listeners: Listener[] = []
   /** The injected faults. A `refuse` fault is recorded once for each machine whose port it blocks. */
   readonly faults: EntityFaultSpan[] = []
-  /** Unexpected errors that programs received. */
+  /** Unexpected errors that the test programs received. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
   readonly violations: Violation[] = []
   /** By this time, the cluster should have recovered from the last fault, and every machine has a running process. */

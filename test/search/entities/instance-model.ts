@@ -33,7 +33,7 @@ function checkOwnerChange(
   const at = Math.max(next.from, guaranteedFrom)
   const text = (old: Instance) => (): string =>
     `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
-  // An owner that was replaced may open its instance after its successor did.
+  // An owner that has already been replaced may open its instance after the new owner did.
   const isReplaced = allowances.replacedSince(next, at) < at
   for (const old of earlier) {
     if (old.to > at)
@@ -79,7 +79,7 @@ function checkRuns(allowances: GuaranteeExceptions, runs: readonly MethodRun[], 
 
 function mayOverlap(allowances: GuaranteeExceptions, earlier: MethodRun, later: MethodRun): boolean {
   const at = later.from
-  // The `close` hook still runs in an instance that was abandoned.
+  // The `close` hook may overlap a method that the host has stopped waiting for.
   if (allowances.mayBeAbandoned(earlier, at) || (later.what === 'close' && allowances.mayBeAbandoned(later, at))) {
     return earlier.instance !== later.instance || later.what === 'close'
   }

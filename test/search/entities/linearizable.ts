@@ -2,22 +2,25 @@
  * Checks whether the history of a register is linearizable, using Wing and Gong's algorithm with Lowe's memoization.
  */
 
-/** An operation that atomically read `found` and left `left` in the register, at some time between `from` and `to`. */
+/**
+ * An atomic operation on the register, at some time between `from` and `to`. `found` is the value before it, and `left`
+ * is the value after it.
+ */
 export interface Operation {
   readonly id: number
   readonly from: number
-  /** Infinity if the operation may never have taken effect. */
+  /** When the operation finished, or Infinity if it may never have taken effect. */
   readonly to: number
   /** If `to` is Infinity, the latest time at which the operation could have taken effect. */
   readonly until?: number
-  /** NaN for a write that replaces any value. */
+  /** The value that the operation read, or NaN for a write that replaces any value. */
   readonly found: number
   readonly left: number
 }
 
 /**
- * The point where the longest valid ordering gets stuck: the register's value, and the earliest-ending operation that
- * can't come next.
+ * Describes why a history isn't linearizable. It has the register's value at the end of the longest valid ordering, and
+ * the earliest-ending operation that couldn't be added to that ordering.
  */
 export interface DeadEnd {
   readonly value: number
@@ -25,8 +28,8 @@ export interface DeadEnd {
 }
 
 /**
- * A partial ordering: the resulting value, the earliest time that it can end, and the remaining operations sorted by
- * `to`.
+ * The start of a candidate ordering. `value` is the register's value after it, `now` is the earliest time that it can
+ * end, and `rest` lists the remaining operations, sorted by `to`.
  */
 interface PartialOrdering {
   readonly value: number
@@ -60,7 +63,8 @@ export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefin
 }
 
 /**
- * Applies all reads of the current value. This never rules out an ordering, unless another operation must come first.
+ * Adds all reads of the current value to the ordering, except those that must follow another operation. Adding them
+ * early is safe, because reads don't change the value.
  */
 function applyReads(prefix: PartialOrdering): PartialOrdering {
   const { value, rest } = prefix

@@ -75,7 +75,10 @@ class EntityOperator {
     history.violations.push(...this.#sim.violations)
   }
 
-  /** Gives up after two minutes, leaving it to the rules to report whatever didn't finish. */
+  /**
+   * Advances time until `isDone` returns true. It gives up after two minutes, and the checks then report whatever
+   * didn't finish.
+   */
   async #waitUntil(isDone: () => boolean): Promise<void> {
     for (let ms = 0; ms < 120_000 && !isDone(); ms += 10) await this.#activeFaults.wait(10)
   }
@@ -168,7 +171,10 @@ class EntityOperator {
     return new EntityProgram(this.context, machine, peer)
   }
 
-  /** Simulates a server that executes a request after the client has given up, which an in-memory queue never does. */
+  /**
+   * Wraps a machine's queue writes to implement the `late` fault, in which the server executes a write after the client
+   * has given up on it. An in-memory queue never does that on its own.
+   */
   #allowLateWrites(machine: number, peer: Telepathine, queue: MemoryQueue): void {
     const { engine } = queue.of(peer)
     const [own, server] = [

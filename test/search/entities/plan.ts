@@ -1,4 +1,7 @@
-/** The configuration of an entity plan. Plans are plain data, and skip any step whose machine has no process. */
+/**
+ * The configuration of a test plan for entities. A plan is plain data, and a step is skipped if its machine has no
+ * running process.
+ */
 import type { StopStep } from '../shutdown.js'
 
 export interface World {
@@ -25,7 +28,10 @@ export interface World {
   readonly nests: boolean
 }
 
-/** `keep` and `release` are writes that also call `keepOpen`. `throw` writes, emits, and then throws. */
+/**
+ * The methods of the test entity. `keep` and `release` are writes that also turn `keepOpen` on and off. `throw` writes,
+ * emits an event, and then throws.
+ */
 export type Method = 'read' | 'write' | 'keep' | 'release' | 'delete' | 'throw'
 
 export interface CallStep {
@@ -38,14 +44,14 @@ export interface CallStep {
   readonly timeout: number
   /** The caller aborts after this time. */
   readonly abortMs?: number
-  /** The overload that this call is part of. */
+  /** Set if an {@link OverloadStep} made this call. */
   readonly surge?: { readonly key: number; readonly endsAt: number; readonly slowMs: number }
 }
 
 /**
- * Writes steadily to one key, and occasionally to the next, until about three timeouts after `ms`. During the first
- * `ms`, writes to the first key take `slowMs`. After that, they take `takesMs` until one is stored, and then no time at
- * all, like a cache that has warmed up.
+ * Overloads one key with a steady stream of writes, and occasionally writes to the next key, until about three timeouts
+ * after `ms`. For the first `ms`, writes to the overloaded key take `slowMs`. After that, they take `takesMs` until one
+ * is stored, and then no time at all, like a cache that has warmed up.
  */
 export interface OverloadStep {
   readonly op: 'surge'
@@ -58,7 +64,7 @@ export interface OverloadStep {
   readonly everyMs: number
 }
 
-/** An operation that a program performs. */
+/** An operation that a test program performs. */
 export type Command =
   | CallStep
   | OverloadStep
@@ -83,7 +89,8 @@ export type TimedFault =
   /** The one-way latency to the queue rises to as much as `byMs`. */
   | { readonly op: 'slow'; readonly ms: number; readonly byMs: number }
   /**
-   * Half of the writes fail immediately, but still reach the queue up to `byMs` later, even if the process has exited.
+   * Half of the machine's queue writes fail immediately, but still reach the queue up to `byMs` later, even if the
+   * process has exited.
    */
   | { readonly op: 'late'; readonly ms: number; readonly byMs: number }
   /** The machine's clock is skewed by `byMs`. */

@@ -19,7 +19,7 @@ import type {
 import { recoveryTimeMs, type CallStep, type Command, type Method, type OverloadStep, type World } from './plan.js'
 import { runStop, type StopStep } from '../shutdown.js'
 
-/** The state that all programs in a run share. */
+/** The state that all test programs in a run share. */
 export interface EntityContext {
   readonly world: World
   readonly queue: MemoryQueue | undefined
@@ -42,7 +42,8 @@ interface RegisterBehavior {
 }
 
 /**
- * Defines an entity that acts as a register: each write stores its call ID, and each call returns the ID that it found.
+ * Defines a test entity that holds a single value (a register). Each write stores its call ID, and each call returns
+ * the ID that was stored before it.
  */
 function defineRegister({ idleMS }: World, behavior: RegisterBehavior) {
   return defineEntity('register', {
@@ -54,7 +55,7 @@ function defineRegister({ idleMS }: World, behavior: RegisterBehavior) {
   })
 }
 
-/** One process, which hosts and calls entities. It records both in the history. */
+/** The test program for one process, which hosts and calls entities. It records instances and calls in the history. */
 export class EntityProgram {
   readonly process: EntityProcess
   readonly queue: MemoryQueue | undefined
@@ -89,7 +90,7 @@ export class EntityProgram {
     return this.process.leavesAt === Infinity
   }
 
-  /** Whether the process has no load, call, method or shutdown in flight. */
+  /** Whether the process has no load generator, call, method or shutdown in progress. */
   get isIdle(): boolean {
     return !this.#isAlive || (this.isRunning && this.#pendingTasks === 0)
   }
@@ -101,7 +102,11 @@ export class EntityProgram {
     else void this.#listen(command.key, command.ms)
   }
 
-  /** @param onEnd called when the call succeeds or fails */
+  /**
+   * Calls an entity, and records the call in the history.
+   *
+   * @param onEnd called when the call succeeds or fails
+   */
   call(step: CallStep, onEnd?: () => void): EntityCall {
     const { history, now } = this.#context
     const call: EntityCall = {
@@ -186,7 +191,7 @@ export class EntityProgram {
       const instance: Instance = { key, by: this.process, token: entity.token, from: now(), to: Infinity }
       this.#instances.set(entity, instance)
       if (this.#isAlive) history.instances.push(instance)
-      // Every method that watches this signal leaves a listener on it.
+      // Each method that watches this signal adds a listener that is never removed.
       setMaxListeners(0, entity.signal)
       onAbort(entity.signal, () => (instance.to = Math.min(instance.to, now())))
     }
@@ -209,7 +214,7 @@ export class EntityProgram {
     onAbort(entity.call?.signal, () => (run.abortedAt = now()))
     if (heeds && takesMs > 0)
       for (const signal of [entity.call?.signal, entity.signal]) onAbort(signal, () => aborted.abort())
-    // Change the state first, so that a missing rollback or a concurrent method would expose the change.
+    // Change the state before waiting, so that a missing rollback or a concurrent method would expose the change.
     if (method === 'delete') entity.delete()
     else if (method !== 'read') state.last = id
     if (method === 'keep' || method === 'release') entity.keepOpen((state.isKept = method === 'keep'))
@@ -277,7 +282,10 @@ export class EntityProgram {
     return controller.signal
   }
 
-  /** This has to be checked because a killed process's promises can still settle. */
+  /**
+   * Whether the process hasn't exited yet. Callbacks must check this, because a killed process's promises can still
+   * settle in a simulation.
+   */
   get #isAlive(): boolean {
     return this.process.to === Infinity
   }

@@ -7,7 +7,7 @@ import { plainWorld } from '../fixtures/world.js'
 
 const world = plainWorld(['keys', 'events', 'maps'])
 
-/** The model counts each of these values as 10,000 bytes. */
+/** Writes ten values, each of which the model treats as 10,000 bytes, including overhead. */
 const writing = { shape: 'bytes', size: 9_936, count: 10, heedsDrain: false } as const
 const commands = {
   keys: { op: 'set', space: 'keys', key: 'a', ...writing },
@@ -32,7 +32,8 @@ async function factsOf(command: Command, way: 'send' | 'receive' = 'receive', ..
 }
 
 /**
- * Feeds the model a run up to its first poll, and then the same poll results `ms` later, as if replication had stalled.
+ * Replays a run into a new model, up to the first time that the peers' state was polled. Then repeats the same poll
+ * results `ms` later, as if replication had stalled.
  */
 function stuckFor(ms: number, facts: readonly Fact[], isExact = true): SearchModel {
   const start = facts.slice(0, facts.findIndex(({ is }) => is === 'compared') + 1)

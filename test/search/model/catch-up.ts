@@ -3,7 +3,9 @@ import { agreementMs } from '../plan.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** Catching up may take this many times the ideal transfer time, plus `agreementMs`. The README explains why. */
+/**
+ * Catching up may take this many times the ideal transfer time, plus `agreementMs`. The search's README explains why.
+ */
 const transferTimeFactor = 6
 /** An event with a shorter lifetime can expire without being reported as missed. */
 const minEventLifetimeMs = 10_000
@@ -31,12 +33,13 @@ export class CatchUpModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   /**
-   * The latest write to each key in this round. Undefined if it isn't a permanent value, or the key has several
-   * writers.
+   * The latest write to each key in this round. An entry is undefined, and isn't checked, if the write isn't a
+   * permanent value or the key has several writers.
    */
   readonly #latestWrites = new Map<string, Write | undefined>()
   /**
-   * This round's events, by sender. `#received` has the IDs that each receiver got, and its missed counts by sender.
+   * The events that each sender published in this round. For each receiver, `#received` has the IDs of the events that
+   * it got, and how many it reported as missed from each sender.
    */
   readonly #published = new Map<ProcessState, FactOf<'said'>[]>()
   readonly #received = new Map<ProcessState, { readonly ids: Set<number>; readonly missed: Map<string, number> }>()
@@ -74,7 +77,10 @@ export class CatchUpModel implements SubModel {
     }
   }
 
-  /** Checks the views from one poll. The first poll starts the clock. */
+  /**
+   * Checks whether the peers have caught up, using the state that they reported in the latest poll. The time limit
+   * starts at the first poll.
+   */
   compare(): void {
     const truth = this.#truth
     const gaps = this.#findGaps()
@@ -109,8 +115,8 @@ export class CatchUpModel implements SubModel {
   }
 
   /**
-   * Whether the time limit applies. A release without pulls sends duplicates, which saturate the other peers' links
-   * too.
+   * Whether the time limit for catching up applies. It doesn't if any peer runs 1.6.0 or earlier, because those
+   * releases send duplicates, which saturate the other peers' links too.
    */
   #isGuaranteed(since: number): boolean {
     const truth = this.#truth
@@ -118,7 +124,7 @@ export class CatchUpModel implements SubModel {
     return truth.hasExactTiming && truth.reach.hasHealedBy(since) && truth.running().every(isSupported)
   }
 
-  /** Returns one gap for every reader of every peer that wrote in this round. */
+  /** Returns how many bytes each reader is missing from each peer that wrote in this round. */
   #findGaps(): Gap[] {
     const writes = [...this.#latestWrites.values()].filter((write) => write !== undefined)
     return [...this.#views.keys()].flatMap((writer) => {

@@ -15,7 +15,7 @@ interface Range {
 
 interface Share {
   sum: number
-  /** The values that the cluster may have for this share, given that its last increments may have been lost. */
+  /** The range of values that the cluster may have for this share, because its last increments may have been lost. */
   readonly held: Range
   /** The range of all values that the share has ever had. */
   readonly ever: Range
@@ -80,8 +80,8 @@ export class CounterModel implements SubModel {
   }
 
   /**
-   * Whether all these writer IDs have a running holder. A holder has every increment made under its ID, regardless of
-   * any faults during the handoff.
+   * Whether each of these writer IDs is held by a running process. The process that holds an ID has every increment
+   * made under it, regardless of any faults during the handoff.
    */
   #haveRunningHolders(ids: ReadonlySet<string>): boolean {
     const running = new Set<string | undefined>(this.#truth.running().map(({ label }) => label))

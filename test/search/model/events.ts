@@ -5,7 +5,7 @@ import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } fr
 
 /** An event with at least this lifetime must reach all peers that aren't affected by a fault. */
 const reliableLifetimeMs = 10_000
-/** How much an event counts toward `maxEventBytes`, in addition to its data. */
+/** How many bytes each event counts toward `maxEventBytes`, in addition to its data. */
 const eventOverheadBytes = 110
 
 interface PublishedEvent extends Expiring {
@@ -15,7 +15,7 @@ interface PublishedEvent extends Expiring {
   readonly bytes: number
 }
 
-/** The events that one process has received from one peer name. */
+/** The events that one process has received from all incarnations of one peer. */
 interface ReceivedEvents {
   readonly ids: Set<number>
   lastId: number
@@ -63,7 +63,8 @@ export class EventModel implements SubModel {
     this.#check('eventOrder', id >= heard.lastId || !isSameSender, () => `${seen} after ${heard.lastId}`)
     this.#check('eventEnds', !hasExpiredEverywhere(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
     if (said.at < truth.settledAt && !truth.startedBeforeRound(receiver)) {
-      // A log that arrives after the join is treated like one from the other side of a partition.
+      // A peer that only gets the sender's log after joining treats it like a log from across a partition, so it may
+      // receive events that have `newcomers: false`.
       const isInsider = receiver.joinedAt === Infinity || truth.holders.isInsider(receiver)
       const isDue = truth.isFaultFree || (isInsider && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
       const rule = this.#hasMetDuringOtherJoin(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
@@ -115,7 +116,7 @@ export class EventModel implements SubModel {
     if (receiver.omissions.own.size > 0 && receiver.mayOmit(sender, '', said.bytes)) return false
     const areMembers = truth.startedBeforeRound(sender) && truth.startedBeforeRound(receiver) && at >= truth.settledAt
     const lasts = said.expiresAt - at >= reliableLifetimeMs * truth.slowness
-    // A gap can only be reported while the sender's log still exists.
+    // Missed events can only be reported while the sender's log still exists.
     const isWellBelowLimit = (this.#eventBytesBySender.get(sender) ?? 0) < this.#lowestEventLimit() / 2
     const isInReach =
       truth.isFaultFree ||

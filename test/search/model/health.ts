@@ -4,25 +4,31 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * How much an entry counts toward `maxStateBytes`, in addition to its key and value. A deletion in a map counts at most
- * `deletionBytes`.
+ * How many bytes each entry counts toward `maxStateBytes`, in addition to its key and value. A deletion in a map counts
+ * at most `deletionBytes`.
  */
 const entryOverheadBytes = 100
 const deletionBytes = 500
-/** A signed entry also stores its proof: a head with an Ed25519 signature, and up to eight hashes. */
+/**
+ * The additional bytes that a signed entry stores as proof: a header with an Ed25519 signature, and up to eight hashes.
+ */
 const proofBytes = 250
-/** How far below the size limit a shared entry's key or value may have to stay, to leave room for its header. */
+/**
+ * The space to allow for a shared entry's header. A key or value may be rejected if it comes this close to the size
+ * limit.
+ */
 const sharedEntryHeaderBytes = 310
 
 interface ProcessUsage {
   /**
-   * How much each key counts toward `maxStateBytes`. Expired keys aren't removed, which makes the check more lenient.
+   * How many bytes each key counts toward `maxStateBytes`. Expired keys aren't removed from this map, which only makes
+   * the check more lenient.
    */
   readonly entries: Map<string, number>
   bytes: number
   eventBytes: number
   isAwaitingDrain: boolean
-  /** Errors that handlers threw and the peer has not emitted yet. */
+  /** Number of errors that handlers have thrown and that the peer hasn't emitted as `error` events yet. */
   unreported: number
 }
 
@@ -32,7 +38,9 @@ export class LimitsAndErrorsModel implements SubModel {
   readonly #check: RuleChecker
   /** The total size of everything that was ever written to maps. */
   #sharedBytes = 0
-  /** Stopped peers whose machines have gone down. `#failed` has the peers that another peer reported as failed. */
+  /**
+   * The stopped peers whose machines have gone down. `#failedPeers` has the peers that another peer reported as failed.
+   */
   readonly #silencedPeers = new Set<string>()
   readonly #failedPeers = new Set<string>()
   readonly #usage = new Map<ProcessState, ProcessUsage>()
@@ -134,8 +142,8 @@ export class LimitsAndErrorsModel implements SubModel {
   }
 
   /**
-   * Whether a lowered threshold makes the send window so small that flushing takes over a third of the `stop()`
-   * timeout.
+   * Whether a lowered `highWaterMarkBytes` makes the send window so small that flushing the peer's data takes over a
+   * third of the `stop()` timeout.
    */
   #isTooSlowToFlush({ bytes, eventBytes }: ProcessUsage): boolean {
     const {

@@ -2,7 +2,7 @@ import type { Fact, FactOf } from '../facts.js'
 import type { ProcessState } from './process.js'
 import type { Reachability } from './reachability.js'
 
-/** The part of the ground truth that {@link DataHolders} needs. */
+/** The part of `RunGroundTruth` that {@link DataHolders} needs. */
 interface HoldersContext {
   readonly reach: Reachability
   readonly now: number
@@ -15,24 +15,34 @@ interface HoldersContext {
 }
 
 /**
- * Tracks which processes must have the data that the cluster had when it last settled.
+ * Tracks which processes are required to have the settled data, meaning the data that the cluster had when it last
+ * converged.
  *
  * - An **insider** has all of that data, because it was running at the time or joined in a way that guarantees a full
  *   copy.
  * - An **outsider** joined in another way, for example as a founder. It may be missing data, yet still act as a donor.
- * - An **heir** is a process that a stopping peer had to hand off its writes and shared data to.
+ * - An **heir** is a process that a stopping peer was required to hand off its writes and shared data to.
  * - A **holder** has the shared data, because it is an insider or the heir of a holder.
  */
 export class DataHolders {
   /** Whether there was a moment in this round when no process was guaranteed to have the shared data. */
   hadNoHolder = false
   readonly #context: HoldersContext
-  /** Maps each insider to the time that it became one. */
+  /**
+   * The processes that are required to have all the settled data (insiders), each with the time from which that
+   * applies.
+   */
   readonly #insiders = new Map<ProcessState, number>()
-  /** Maps each outsider to the time that it exited, or Infinity if it hasn't. */
+  /**
+   * The processes that joined without being guaranteed all the data (outsiders), each with the time that it exited, or
+   * Infinity if it hasn't.
+   */
   readonly #outsiders = new Map<ProcessState, number>()
   readonly #holders = new Set<ProcessState>()
-  /** For each process that stopped in this round, the processes that must have received its writes and shared data. */
+  /**
+   * Maps each process that stopped in this round to the processes that it was required to hand off its writes and
+   * shared data to.
+   */
   readonly #heirs = new Map<ProcessState, readonly ProcessState[]>()
 
   constructor(run: HoldersContext) {
@@ -43,12 +53,15 @@ export class DataHolders {
     return this.#insiders.has(process)
   }
 
-  /** Whether another process that may be missing data (an outsider) has run since this process started. */
+  /** Whether a process that may be missing data (an outsider) has been running at any time since `process` started. */
   mayHaveMetOutsider(process: ProcessState): boolean {
     return [...this.#outsiders].some(([other, until]) => other !== process && until >= process.startedAt)
   }
 
-  /** Whether a process that joined with this result must have all the settled data. */
+  /**
+   * Whether `process`, given this result from `joined()`, is required to have all the data that the cluster had when it
+   * last converged.
+   */
   mustHaveData(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): boolean {
     const run = this.#context
     if (run.isFaultFree) return true
@@ -59,15 +72,15 @@ export class DataHolders {
   }
 
   /**
-   * Finds a process with all the settled data that has been reachable since `process` started, and that is either its
-   * seed or must have connected to it.
+   * Finds a running process that has all the data, and that `process` should have synced from. It must have been
+   * reachable since `process` started, and must either be one of its seeds or have `process` as a seed.
    */
   findReachableInsider(process: ProcessState): ProcessState | undefined {
     const { reach, processes, hasExactTiming, findsSilentSeeds } = this.#context
     const { startedAt } = process
     const isSeed = (other: ProcessState): boolean =>
       process.seeds.includes(other) && (!process.usesDNSSeed || reach.lookupsFailUntil < startedAt)
-    // A response from a seed ends the wait for other peers to connect.
+    // A joining peer only waits for other peers to connect to it if none of its seeds responds.
     const waits = !processes.some((other) => process.hasSeed(other) && other.goneAt >= startedAt)
     const dials = (other: ProcessState): boolean =>
       !other.usesDNSSeed && other.hasSeed(process) && (!process.wasSilent || (findsSilentSeeds && !other.isPastRelease))
@@ -85,7 +98,10 @@ export class DataHolders {
     return this.#heirs.get(process) ?? []
   }
 
-  /** Whether the shared entries that a process wrote in this round must have reached a running process. */
+  /**
+   * Whether the shared entries that `process` wrote in this round are guaranteed to survive, because it is still
+   * running or has handed them off.
+   */
   mustRetainEntriesOf(process: ProcessState): boolean {
     return (
       process.isRunning || process.hasHandedOff || this.heirsOf(process).some((heir) => this.mustRetainEntriesOf(heir))
@@ -95,7 +111,7 @@ export class DataHolders {
   onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'started') {
       this.#heirs.delete(process)
-      // On 1.2.0, a peer without seeds considers itself complete as soon as it starts.
+      // On 1.2.0, a peer without seeds considers itself fully synced as soon as it starts.
       if (process.isPastRelease && process.seedAddresses.length === 0) this.#outsiders.set(process, Infinity)
     } else if (fact.is === 'joined') {
       if (this.mustHaveData(process, fact)) this.#addInsider(process)

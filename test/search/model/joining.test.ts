@@ -11,7 +11,7 @@ const gaveUp = [{ rule: 'founding', message: /^process 3 .* has given up without
 const start = (machine: number, seeds: number[]): Step => ({ op: 'start', machine, seeds, profile: 0, listens: false })
 const wait = (ms: number): Step => ({ op: 'wait', ms })
 
-/** Returns the findings that the model would report if one `joined()` call had produced a different result. */
+/** Returns the violations that the model would report if the recorded `joined()` result had the given `changes`. */
 function findingsIf(changes: object, joined: Fact | undefined, facts: readonly Fact[], ofWorld = world) {
   const model = new SearchModel(ofWorld, true)
   for (const fact of facts.slice(0, facts.indexOf(joined!))) model.onFact(fact)
@@ -19,7 +19,10 @@ function findingsIf(changes: object, joined: Fact | undefined, facts: readonly F
   return model.findings
 }
 
-/** Process 1 rejects process 2 and stops. After `ms`, process 3 starts, by default with process 2 as its seed. */
+/**
+ * Runs a plan in which process 1 rejects process 2 and then stops. After `ms`, process 3 starts, by default with
+ * process 2 as its seed.
+ */
 async function joinAfterRejection(ms: number, seeds = [1], ...later: Step[]) {
   const steps: Step[] = [
     { op: 'reject', machines: [0] },

@@ -7,7 +7,8 @@ import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 const maxJoinMs = 7_000
 const maxJoinWithFaultsMs = 16_000
 /**
- * The longest time that a founder waits for peers to connect to it. It waits `seedTimeoutMs` for unresponsive seeds.
+ * The longest time that a peer waits for other peers to connect to it before it founds a cluster. If its seeds are
+ * unresponsive, it waits for `seedTimeoutMs`.
  */
 const founderGraceMs = 1_500
 const seedTimeoutMs = 5_000
@@ -15,7 +16,10 @@ const seedTimeoutMs = 5_000
 const dnsGraceMs = 3_800
 /** Time limit for `stop()` on the last remaining peer. */
 const maxLoneStopMs = 1_100
-/** How long a rejection stays in effect. Until it expires, new peers wait for the rejected peer instead of founding. */
+/**
+ * How long a peer remembers that its seeds rejected it. During this time it can't finish joining, and peers that join
+ * through it wait instead of founding a cluster.
+ */
 const rejectionMs = 30_000
 
 interface Write {
@@ -85,8 +89,9 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * A lowered `highWaterMarkBytes` also shrinks the simulated kernel's buffers. A link then delivers one bufferful per
-   * one-way latency, which limits how fast a process can copy the data that was current during its join.
+   * Returns the extra time that a join may take if `highWaterMarkBytes` is lowered, which also shrinks the simulated
+   * kernel's buffers. A link then delivers one bufferful per one-way latency, which limits how fast a process can copy
+   * the data that was current during its join.
    */
   #transferMs({ startedAt }: ProcessState): number {
     const { thresholds, latencyMs } = this.#truth.world
@@ -95,8 +100,8 @@ export class JoinModel implements SubModel {
   }
 
   /**
-   * Whether a process's seeds lead to a peer that, until very recently, couldn't finish joining because it was
-   * rejected.
+   * Whether a process may be waiting for a seed, directly or through other seeds, that was rejected and so couldn't
+   * finish joining until very recently.
    */
   #mayAwaitRejectedPeer(process: ProcessState, others: readonly ProcessState[]): boolean {
     const truth = this.#truth
@@ -132,7 +137,7 @@ export class JoinModel implements SubModel {
     if (!isWatched || !truth.hasExactTiming || truth.now - startedAt >= seedTimeoutMs)
       return this.#check.excuse('donorKnows')
     const isKnown = donors.some(({ discoveredAt }) => (discoveredAt.get(process.name) ?? -Infinity) >= startedAt)
-    // The copy is complete even if its donors die before they learn of the joining peer.
+    // A joining peer's copy of the data is complete even if its donors die before they learn of that peer.
     const met = donors.filter(({ name }) => process.discoveredAt.has(name))
     const areGone = met.length > 0 && met.every(({ isRunning }) => !isRunning)
     if (!isKnown && areGone) return this.#check.excuse('donorKnows')

@@ -8,8 +8,8 @@ interface Write extends Expiring {
   readonly key: string
   readonly bytes: number
   /**
-   * Since when the key has continuously had a value without a TTL. `maxBytes` is the size of its largest value since
-   * then.
+   * The time since which the key has continuously had a value without a TTL. `maxBytes` is the size of the key's
+   * largest value since then.
    */
   readonly presentSince: number
   readonly maxBytes: number
@@ -18,18 +18,21 @@ interface Write extends Expiring {
 
 /** What one process's handlers have reported about one peer's keys. */
 interface HandlerReports {
-  /** The ID of each key's latest value. It is negated if the value was then correctly reported as deleted. */
+  /**
+   * The ID of the latest reported value for each key. The ID is negated once a handler has correctly reported that
+   * value as deleted.
+   */
   readonly latest: Map<string, number>
-  /** The copy that a program would maintain from its `know` and `delete` handlers. */
+  /** The copy of the keys that an application would build from its `know` and `delete` handlers. */
   readonly copy: Map<string, number>
-  /** The ID of the latest value of any key. */
+  /** The ID of the most recently reported value, across all keys. */
   lastId: number
 }
 
 /** How long a peer's death may go undetected, which is allowed in addition to `forgetAfterMS`. */
 const maxDetectionMs = 30_000
 
-/** Checks per-peer keys against a plain map for each process. */
+/** Checks per-peer keys by comparing what peers report with a plain `Map` of each process's writes. */
 export class KeyModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
@@ -81,7 +84,8 @@ export class KeyModel implements SubModel {
     const seen = `know of ${observer.label} reports ${key} of ${peer} as ${id}`
     const write = this.#findWrite(peer, key, id, () => seen)
     if (write === undefined) return
-    // An omitted key arrives out of order, once there is room for it or its owner returns.
+    // A key that was skipped because of a size limit arrives out of order, once there is room for it or its owner
+    // returns.
     const mayBeRefilled = ['maxStateBytes', 'source'].some((cause) => observer.omissions.own.has(cause)) && id > before
     if (mayBeRefilled && id < reports.lastId) this.#check.excuse('keyOrder')
     else this.#check('keyOrder', id > reports.lastId, () => `${seen}, after value ${reports.lastId}`)
@@ -136,7 +140,10 @@ export class KeyModel implements SubModel {
     }
   }
 
-  /** A key that existed before this round and was only overwritten since must have a value, old or new. */
+  /**
+   * Checks that a peer that just joined has a value, old or new, for each key that existed before this round and has
+   * only been overwritten since.
+   */
   #checkHotKeys(observer: ProcessState, view: PeerSnapshot, owner: ProcessState): void {
     const truth = this.#truth
     const ids = view.keys.get(owner.name)
@@ -181,7 +188,8 @@ export class KeyModel implements SubModel {
       const isRight =
         id === write?.id || (id === undefined && write !== undefined && !isLiveEverywhere(this.#truth, write))
       const reads = (): string => `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`
-      // Releases up to 1.4.0 never fetch a key that a relay omitted, even if its owner returns.
+      // Releases up to 1.4.0 never fetch a key that a relay skipped because of its own size limits, even if the key's
+      // owner returns.
       const mayLack = observer.isPastRelease && observer.omissions.own.has('source')
       if (isRight || id !== undefined || !(mayLack || observer.mayOmit(owner, key, write?.bytes ?? 0))) {
         return this.#check(rule, isRight, reads)

@@ -5,7 +5,7 @@ const expiryToleranceMs = 100
 
 export interface Expiring {
   readonly at: number
-  /** Infinity if it never expires. */
+  /** When the value or event expires, or Infinity if it never does. */
   readonly expiresAt: number
 }
 

@@ -35,7 +35,7 @@ export class MembershipModel implements SubModel {
 
   #checkPeerStop(observer: ProcessState, name: string, reason: string): void {
     const truth = this.#truth
-    // If the name had two incarnations in this round, the report could refer to either.
+    // If the peer had two incarnations in this round, the `peer:stop` event could refer to either, so it isn't checked.
     const [peer, other] = truth.processes.filter((each) => each.name === name && each.endedAt > truth.settledAt)
     if (peer === undefined) return
     const rule = peer.end === undefined ? 'falseDeath' : peer.end === 'stop' ? 'leave' : 'detection'

@@ -2,9 +2,15 @@ import type { Fact, PeerSnapshot } from '../facts.js'
 import type { RuleChecker, Rule } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** The events from one incarnation of a sender that a receiver must account for in this round. */
+/**
+ * Tracks the events from one incarnation of a sender that a receiver must either receive or report as missed in this
+ * round.
+ */
 interface EventAccount {
-  /** The events published since the receiver joined that it hasn't received, each with the rule that applies to it. */
+  /**
+   * The IDs of the events that were published after the receiver joined and that it hasn't received, each with the rule
+   * to check it under.
+   */
   readonly unheard: Map<number, Rule>
   missed: number
 }
@@ -13,15 +19,18 @@ interface EventAccount {
 export class MissedEventModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** Indexed by receiver, and then by sender name. */
+  /** The outstanding events, by receiver and then by sender name. */
   readonly #accounts = new Map<ProcessState, Map<string, EventAccount>>()
-  /** The processes that have emitted `start`. An event from before that can expire without ever being published. */
+  /**
+   * The processes that have emitted `start`. Events that a process sends before then aren't tracked, because they can
+   * expire without ever being published.
+   */
   readonly #startedProcesses = new Set<ProcessState>()
-  /** The peer names that have had an incarnation end. */
+  /** The names of the peers that have stopped or been killed at least once. */
   readonly #endedNames = new Set<string>()
   /**
-   * For each receiver, the names whose latest `peer:new` may refer to an ended incarnation, because no `peer:start`
-   * followed.
+   * For each receiver, the peers that it reported in `peer:new` without a following `peer:start`. That `peer:new` may
+   * refer to an incarnation that has already ended.
    */
   readonly #discoveredDeparted = new Map<ProcessState, Set<string>>()
 
@@ -81,7 +90,10 @@ export class MissedEventModel implements SubModel {
     }
   }
 
-  /** Picks the rule for an event. The known issue has its own rule, so that excusing it hides nothing else. */
+  /**
+   * Picks the rule to check an event under. The `olderSender` known issue has its own rule, so that disabling that rule
+   * hides no other bug.
+   */
   #pickRule(receiver: ProcessState, sender: ProcessState): Rule {
     const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
     if (hasMet && this.#discoveredDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'

@@ -72,7 +72,7 @@ function first<Kind extends Fact['is']>(facts: Fact[], is: Kind, fits = (_: Fact
   return found as FactOf<Kind>
 }
 
-/** Replaces the first matching fact. */
+/** Returns a function that injects a bug by replacing the first matching fact (a recorded action or observation). */
 function edit<Kind extends Fact['is']>(
   is: Kind,
   replace: (fact: FactOf<Kind>) => object[],
@@ -85,8 +85,8 @@ function edit<Kind extends Fact['is']>(
 }
 
 /**
- * Modifies the views in facts of one kind, starting at the `round`th settled state. It applies to process `by`, or to
- * all if that is undefined.
+ * Returns a function that injects a bug by changing the peer snapshots in all facts of kind `is`, starting from the
+ * `round`th time that the cluster settled. Only process `by` is affected, or every process if `by` is undefined.
  */
 function views(
   is: Fact['is'],
@@ -125,7 +125,10 @@ const deafened = first(right, 'disturbed')
 const dropsDeaf = ({ by, peer }: FactOf<'peer:stop'>) => by === 1 && peer === deafened.names[0]
 const whileDeaf = (other: object) => edit('peer:stop', beside(other), dropsDeaf)
 
-/** Repeats the poll just after its deadline. The rule applies even without a low-bandwidth link. */
+/**
+ * Repeats the poll of the peers' state just after the catch-up deadline, which applies even without a low-bandwidth
+ * link.
+ */
 const pollsAgain = (compared: Fact) => {
   const again = [...right.filter(({ is }) => is === 'polled'), compared]
   return [compared, ...again.flatMap(later(15_001))]
@@ -134,7 +137,7 @@ const pollsAgain = (compared: Fact) => {
 /** Makes process 2 discover no peers and receive no events. */
 const unmet: Plant = (facts) => facts.filter(({ by, is }) => by !== 2 || (is !== 'peer:new' && is !== 'heard'))
 
-/** Hands process 2 the writer ID that process 1 used to add 3. */
+/** Injects a handoff in which process 2 receives the writer ID that process 1 used for its counter increment of 3. */
 const handOff = (share: number, isReleased: boolean): Plant =>
   edit('id:used', (used) => [
     used,

@@ -15,7 +15,10 @@ import { RegisterModel } from './registers.js'
 import type { RuleChecker, Finding, Rule } from './rules.js'
 import { RunGroundTruth, type SubModel, type ProcessState } from './truth.js'
 
-/** Checks a run's facts against the guarantees. It shares no code with the library. */
+/**
+ * Checks everything that the test programs reported during a run (the facts) against the documented guarantees. It
+ * shares no code with the library.
+ */
 export class SearchModel {
   /** The first violation of each rule, in chronological order. */
   readonly findings: Finding[] = []
@@ -54,7 +57,7 @@ export class SearchModel {
     ]
   }
 
-  /** Whether the `catchUp` step must poll again. */
+  /** Whether some peers are still catching up, in which case the `catchUp` step must poll again. */
   get isCatchingUp(): boolean {
     return this.#catchUp.isPending
   }

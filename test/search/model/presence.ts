@@ -6,9 +6,9 @@ import { getOrCreate, findValueWriter, type SubModel, type ProcessState, type Ru
 export class PresenceModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** The start time of each entry that hasn't been untracked, by ID. */
+  /** When each current presence entry was tracked, by ID. */
   readonly #tracked = new Map<number, number>()
-  /** The list that each program would maintain from its `join` and `leave` handlers. */
+  /** The presence list that each process would build from its `join` and `leave` handlers. */
   readonly #listsFromHandlers = new Map<ProcessState, Set<number>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {

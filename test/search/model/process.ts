@@ -1,11 +1,11 @@
 import type { FactOf } from '../facts.js'
 import type { defaultLimits, Feature, Limits } from '../plan.js'
 
-/** The maximum overhead that the library adds to a key. `valueOverheadBytes` is the same for a value. */
+/** The maximum number of bytes that the library adds to a key. `valueOverheadBytes` is the maximum for a value. */
 const keyOverheadBytes = 16
 const valueOverheadBytes = 310
 
-/** The ground truth about one process. */
+/** What actually happened to one process, as opposed to what other peers believe about it. */
 export class ProcessState {
   readonly number: number
   readonly name: string
@@ -20,7 +20,10 @@ export class ProcessState {
   startedAt = Infinity
   joinedAt = Infinity
   endedAt = Infinity
-  /** When the process closed its port. For a graceful shutdown, `endedAt` is when the shutdown started. */
+  /**
+   * When the process closed its port. In a graceful shutdown this is later than `endedAt`, which is when the shutdown
+   * started.
+   */
   goneAt = Infinity
   end: 'stop' | 'kill' | 'vanish' | undefined
   /**
@@ -30,14 +33,16 @@ export class ProcessState {
   lastStopAt = -Infinity
   hasEverJoined = false
   /**
-   * False if the latest `stop()` rejected. `lastLive` lists the peers that were considered alive when it was called.
+   * False if the latest `stop()` call rejected. `lastLive` lists the peers that this process considered alive at the
+   * time of that call.
    */
   isConfirmed = true
   lastLive: readonly string[] = []
-  /** When this incarnation last emitted `peer:new` for each name. */
+  /** When this incarnation last emitted `peer:new` for each other peer, by name. */
   readonly discoveredAt = new Map<string, number>()
   /**
-   * Whether the process shut down gracefully while other peers could receive its last writes, with no fault since then.
+   * Whether the process shut down gracefully while other peers could receive its last writes, and no fault has occurred
+   * since.
    */
   hasHandedOff = false
   /** Whether the process's host was down before it started. */
@@ -53,8 +58,8 @@ export class ProcessState {
   /** The processes that were running at those seed addresses when this process started. */
   seeds: readonly ProcessState[] = []
   /**
-   * The reported causes of omitted entries: `own` for entries that this process omits, and `others` for its entries
-   * that other processes omit.
+   * The size limits that have caused entries to be skipped, as reported in `peer:rejected` events. `own` is for entries
+   * that this process skipped, and `others` is for entries that it wrote and other processes skipped.
    */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
@@ -85,7 +90,8 @@ export class ProcessState {
   }
 
   /**
-   * Whether this process may omit an entry because its writer has higher limits. `bytes` is the size before encoding.
+   * Whether this process may skip an entry from `writer`, because it has lower size limits than `writer` does. `bytes`
+   * is the value's size before encoding.
    */
   mayOmit(writer: ProcessState, key: string, bytes: number): boolean {
     const isLower = (limit: keyof typeof defaultLimits): boolean => this.limits[limit] < writer.limits[limit]

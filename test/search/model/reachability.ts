@@ -1,7 +1,7 @@
 import type { Bandwidth } from '../../../simulation/world/bandwidth.js'
 import type { FactOf } from '../facts.js'
 
-/** How long after a network fault connection attempts may still be timing out and being retried. */
+/** Connection attempts may keep timing out and being retried for this long after a network fault ends. */
 const redialMs = 10_000
 /** After a stall, a peer refutes any report of its death within this time. */
 const refuteMs = 2_000
@@ -9,7 +9,7 @@ const refuteMs = 2_000
 interface Fault {
   /** When the fault's effects end. */
   until: number
-  /** The machines that the fault can make appear dead, or undefined if it can affect all of them. */
+  /** The machines that the fault can cause to appear dead, or undefined if it can affect all of them. */
   readonly names: readonly string[] | undefined
   readonly deafness?: InboundOutage
   /** Whether the fault disrupts messages between two machines. */
@@ -27,7 +27,10 @@ interface NamedMachine {
 
 /** Tracks which machines could reach each other in this round, and when. */
 export class Reachability {
-  /** Until when DNS lookups for the seed hostname failed. `rejectsUntil` is until when some peers rejected others. */
+  /**
+   * The time until which DNS lookups for the seed hostname failed. `rejectsUntil` is the time until which some peers
+   * rejected others.
+   */
   lookupsFailUntil = -Infinity
   rejectsUntil = -Infinity
   readonly #slowness: number
@@ -66,7 +69,10 @@ export class Reachability {
     return this.#bandwidths.get(name) ?? {}
   }
 
-  /** The machine that can't receive, if that fault is still active and is the only one in this round. */
+  /**
+   * Describes the active fault that stops one machine from receiving anything. Undefined if there is none, or if this
+   * round has had other faults too.
+   */
   get deafness(): InboundOutage | undefined {
     const [fault] = this.#faults
     return this.#faults.length === 1 && fault?.until === Infinity ? fault.deafness : undefined

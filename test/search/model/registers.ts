@@ -8,12 +8,12 @@ const clockToleranceMs = 1_000
 /** A cluster needs up to this long to settle after a peer has returned. */
 const rejoinMs = 5_000
 
-/** How long the tombstone of a `believe` key lasts. */
+/** How long the tombstone lasts for a key that peers adopt with `believe`. */
 const beliefDeletionMs = 86_400_000
 
 /**
- * The size of a tombstone, excluding its key. Tombstones can use at least `tombstoneBudgetFraction` of
- * `maxSharedBytes`.
+ * The size of a tombstone in bytes, excluding its key. Tombstones are only evicted early once they take up more than
+ * `tombstoneBudgetFraction` of `maxSharedBytes`.
  */
 const deletionBytes = 120
 const tombstoneBudgetFraction = 1 / 40
@@ -33,29 +33,34 @@ interface Write extends Expiring {
   readonly readers: Set<ProcessState>
 }
 
-/** The state of one key. Once the cluster has settled, only the winning write matters. */
+/** The state of one last-write-wins key. Once the cluster has settled, only the winning write matters. */
 interface Register {
   winner: Write | undefined
   /** This round's writes, in chronological order. */
   writes: Write[]
-  /** Whether writes may have been lost or undone in an earlier round that couldn't be checked. */
+  /**
+   * Whether writes to this key may have been lost or undone in an earlier round, in which the key couldn't be checked.
+   */
   isUncertain: boolean
-  /** Whether the key has ever been deleted or had a TTL. Until then, its `setDefault` writes are ordered by time. */
+  /**
+   * Whether the key has ever been deleted or had a TTL. As long as it hasn't, the earliest `setDefault` write beats
+   * later ones.
+   */
   mayHaveTombstone: boolean
 }
 
-/** Checks last-write-wins keys: either those in shared maps, or those that all peers `believe`. */
+/** Checks last-write-wins keys: either the keys of shared maps, or the keys that all peers adopt with `believe`. */
 export class RegisterModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #space: 'maps' | 'beliefs'
   readonly #registers = new Map<string, Register>()
   readonly #writesById = new Map<number, Write>()
-  /** The copy that each program would maintain from its `change` handler. */
+  /** The copy of the map that each process would build from its `change` handler. */
   readonly #mapsFromHandlers = new Map<ProcessState, Map<string, number>>()
   readonly #lastViews = new Map<ProcessState, PeerSnapshot>()
   #writeCount = 0
-  /** How much all deletions and TTLs so far would count toward the tombstone budget. */
+  /** An upper estimate of the bytes that tombstones use, from all deletions and values with a TTL so far. */
   #deletionBytes = 0
 
   constructor(truth: RunGroundTruth, check: RuleChecker, space: 'maps' | 'beliefs') {
@@ -143,7 +148,7 @@ export class RegisterModel implements SubModel {
     for (const [key, register] of this.#registers) {
       const ids = views.map(([, view]) => view[this.#space].get(key))
       const [id] = ids
-      // Peers expire a value at different times, so wait until all of them have.
+      // A value expires at a different time on each peer, so don't check the key until it has expired on all of them.
       if (this.#isExpiring(register)) {
         register.isUncertain ||= this.#hadNoHolder || this.#mayHaveLostTombstones()
         continue
@@ -185,7 +190,10 @@ export class RegisterModel implements SubModel {
     }
   }
 
-  /** Checks that the value that all peers read is allowed to have won, and records it as the winner. */
+  /**
+   * Checks that the value that all peers read for a key is a valid winner among the writes to it, and records it as the
+   * winner.
+   */
   #checkWinner(register: Register, id: number | undefined, reads: () => string): void {
     const truth = this.#truth
     const { winner, writes } = register
@@ -259,8 +267,8 @@ export class RegisterModel implements SubModel {
   }
 
   /**
-   * Whether `write` beats the `setDefault` write `other`. A default that follows a deletion ranks just above that
-   * deletion, and any other default ranks below all normal writes.
+   * Whether `write` beats `other`, which is a `setDefault` write. A default that was set after a deletion ranks just
+   * above that deletion, and any other default ranks below all normal writes.
    */
   #beatsDefault(write: Write, other: Write, { winner, writes, mayHaveTombstone }: Register): boolean {
     const truth = this.#truth
@@ -276,8 +284,8 @@ export class RegisterModel implements SubModel {
     const ends = [...(winner === undefined ? [] : [winner]), ...writes].filter(
       (end) => end.order < other.order && this.#isAbsent(end),
     )
-    // An earlier release doesn't leave a timestamp gap for defaults after a deletion, so its write only wins by the
-    // clock.
+    // Earlier releases don't leave room for defaults in the timestamps after a deletion, so their writes only outrank
+    // such a default if they are later by the clock.
     const isAbove = (end: Write): boolean =>
       write.writer.isPastRelease ? this.#isLaterByClock(write, end) : this.#isLater(write, end, winner)
     return ends.every((end) => end !== write && isAbove(end))

@@ -5,8 +5,8 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * Maximum failed connection attempts to one address within `dialWindowMs`. This covers three retry timers: 14 attempts
- * for a seed, 8 for a neighbor and, without UDP, 23 to gossip with a dead member.
+ * Maximum number of failed connection attempts to one address within `dialWindowMs`. Three retry timers can add up: 14
+ * attempts to reach a seed, 8 to reach a neighbor and, without UDP, 23 to gossip with a dead member.
  */
 const maxFailedDials = 50
 
@@ -16,18 +16,21 @@ interface Write {
 }
 
 /**
- * Checks the rules that apply during one sustained fault: a peer that can't receive ("deaf"), a small MTU, or a seed
- * that is down. A process is **healthy** if it started before the round and isn't deaf. Any additional network fault or
- * stall excuses the round.
+ * Checks the rules that apply during one long-lasting fault: a peer that can't receive (a "deaf" peer), a small MTU, or
+ * a seed that is down. A process is **healthy** if it started before the round and isn't deaf. The checks are skipped
+ * if the round has any other network fault or a stall.
  */
 export class SustainedFaultModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** This round's writes, by key or event ID. Undefined if the key was changed more than once. */
+  /**
+   * This round's writes, by key or event ID. An entry is undefined, and isn't checked, if its key was changed more than
+   * once.
+   */
   readonly #writes = new Map<string, Write | undefined>()
   /**
-   * For each process, the IDs of the events that it received in this round, and the senders for which it reported a
-   * gap.
+   * For each process, the IDs of the events that it received in this round, and the names of the senders whose events
+   * it reported as missed.
    */
   readonly #received = new Map<ProcessState, Set<number | string>>()
 
@@ -71,7 +74,10 @@ export class SustainedFaultModel implements SubModel {
     this.#received.clear()
   }
 
-  /** Checks `peer:start` and `peer:stop` while a peer is deaf. Otherwise, `membership.ts` checks them. */
+  /**
+   * Checks `peer:start` and `peer:stop` events while one peer can't receive. At other times, `membership.ts` checks
+   * them.
+   */
   #checkMembershipChange(fact: { readonly is: string; readonly peer: string }, observer: ProcessState): void {
     const deaf = this.#findDeafProcess()?.process
     const peer = this.#truth.findByName(fact.peer)
@@ -147,7 +153,8 @@ export class SustainedFaultModel implements SubModel {
   }
 
   /**
-   * Whether the convergence time has passed since `at`. The difference is rounded, because virtual time is fractional.
+   * Whether the time limit for convergence (`agreementMs`) has passed since `at`. The elapsed time is rounded, because
+   * virtual time has fractional milliseconds.
    */
   #hasHadTimeToConverge(at: number): boolean {
     return Math.round(this.#truth.now - at) >= agreementMs * this.#truth.slowness

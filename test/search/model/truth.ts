@@ -10,10 +10,13 @@ import type { Rule } from './rules.js'
 export type { ProcessState }
 
 /**
- * The longest time that a network fault can delay a message. Connections break sooner than this, and clogs are shorter.
+ * The longest time that a network fault can delay a message. A stalled connection breaks sooner than this, and `clog`
+ * steps are shorter.
  */
 const maxFaultDelayMs = 30_000
-/** The longest time that a message can be queued on a low-bandwidth link, because no such round lasts longer. */
+/**
+ * The longest time that a message can be queued on a low-bandwidth link, because no round with such links lasts longer.
+ */
 const maxThrottleDelayMs = 600_000
 
 /** A part of the model that checks the rules for one feature. */
@@ -24,9 +27,9 @@ export interface SubModel {
 }
 
 /**
- * Records what actually happened in a run: which processes ran, and which faults occurred. A **round** lasts from one
- * settled state to the next. Once a round has had a fault, `reach` and `holders` determine which guarantees still
- * apply.
+ * Records what actually happened in a run: which processes ran, and which faults occurred. A **round** lasts from the
+ * end of one `settle` step to the end of the next. Once a round has had a fault, `reach` and `holders` determine which
+ * guarantees still apply.
  */
 export class RunGroundTruth {
   readonly world: World
@@ -37,19 +40,19 @@ export class RunGroundTruth {
   readonly reach: Reachability
   readonly holders = new DataHolders(this)
   now = 0
-  /** When the operator last called `addPeer`. */
+  /** When the test last called `addPeer`. */
   addedSeedAt = -Infinity
   settledAt = -Infinity
   isFaultFree = false
   /** Whether this round has had no fault, and no process has started or exited in it. */
   isMembershipStable = false
   /**
-   * Whether at some point in this round no running process had all the settled data. If so, `believe` keys may be lost,
-   * because they aren't handed off.
+   * Whether, at some point in this round, no running process had all the data from before the round. If so, keys
+   * adopted with `believe` may be lost, because a stopping peer doesn't hand them off.
    */
   hadNoInsider = false
   hasClockSkew = false
-  /** When a peer was first cut off or away in this round. */
+  /** The earliest time in this round at which a peer may have been partitioned, stalled or stopped. */
   #separatedAt = Infinity
   readonly #delays: { until: number; readonly ms: number }[] = []
 

@@ -55,7 +55,7 @@ class PersistenceStepGenerator {
 
   generate(rounds: number): Step[] {
     for (let round = 0; round < rounds; round++) {
-      // A peer that misses a round returns with an outdated disk.
+      // Some peers skip a round, so that they return with an outdated disk.
       for (const peer of this.#shuffledPeers()) if (this.#withProbability(0.85)) this.#addStart(peer)
       if (this.#withProbability(0.3)) this.#steps.push({ op: 'settle' })
       for (let left = this.#oneOf(0, 5, 20, 50); left > 0; left--) this.#addAction(this.#oneOf(...this.#peers))
@@ -121,7 +121,8 @@ class PersistenceStepGenerator {
   }
 
   /**
-   * Saves a write during a partition and kills the writer, so that other peers can only get the write from its file.
+   * Saves a write during a partition and then kills the writer, so that other peers can only get the write from the
+   * writer's file.
    */
   #addWriteAndKill(peer: number): void {
     this.#steps.push({ op: 'partition', peers: [peer] })
@@ -157,7 +158,8 @@ class PersistenceStepGenerator {
   }
 
   /**
-   * Delays usually last only a few disk operations, so that the next step interrupts a load, a save or a compaction.
+   * Adds a random delay. It usually lasts only a few disk operations, so that the next step interrupts a load, a save
+   * or a compaction.
    */
   #addDelay(): void {
     const ms = this.#random.below(10 * this.#oneOf(0.1, 2, 10, 10, 30, 200, 1_500)) / 10

@@ -2,12 +2,12 @@ import type { Random } from '../../../lib/common/pure/random.js'
 import { Disk } from '../../../simulation/world/disk.js'
 import { MinimumState } from './model.js'
 
-/** A disk, and the data that is guaranteed to be on it for the processes that share it. */
+/** A simulated disk that several processes may share, and the data that is guaranteed to be saved on it. */
 export class DiskHost {
   readonly disk: Disk
-  /** Everything that `flushShared()` or `stop()` has confirmed on this disk. */
+  /** All the data that a resolved `flushShared()` or `stop()` call has confirmed as saved on this disk. */
   readonly confirmed = new MinimumState()
-  /** The data that each dead process had confirmed. */
+  /** For each dead process, when it died and the data that it had confirmed as saved. */
   readonly orphans: { readonly diedAt: number; readonly confirmed: MinimumState }[] = []
   #fullUntil = -Infinity
 

@@ -10,12 +10,12 @@ const roundingMs = 100
 export interface Write {
   /** The map name and the key, separated by a slash. */
   readonly key: string
-  /** Unique to this write; undefined for a deletion. */
+  /** The written value, which is unique to this write, or undefined for a deletion. */
   readonly value: string | undefined
   /** The timestamp that the writer assigned. The main search checks that timestamps order writes correctly. */
   readonly stamp: number
   readonly at: number
-  /** When the write becomes a tombstone, or Infinity if it never does. */
+  /** When the write becomes a tombstone because it expires or is a deletion, or Infinity if it never does. */
   readonly endsAt: number
   readonly tombstoneMs: number
   readonly agesInDowntime: boolean
@@ -27,7 +27,10 @@ export interface PersistenceView {
   readonly counts: ReadonlyMap<string, number>
 }
 
-/** A lower bound on the state of a peer or a disk. Counters only grow in this search, so their values are ordered. */
+/**
+ * The writes and counter values that a peer or a disk must have at a minimum. Counters only grow in this search, so a
+ * higher value is always a newer one.
+ */
 export class MinimumState {
   readonly writes = new Map<string, Write>()
   readonly counts = new Map<string, number>()
@@ -43,9 +46,9 @@ export class MinimumState {
   }
 }
 
-/** Records every write of a run, and decides whether a view is consistent with them. */
+/** Records every write in a run, and checks whether the state that a peer reads is consistent with those writes. */
 export class PersistenceModel {
-  /** The sum of all additions, by counter. */
+  /** The sum of all increments, by counter name. */
   readonly added = new Map<string, number>()
   /** The periods in which no peer was running. */
   readonly downtimes: { readonly from: number; readonly to: number }[] = []
@@ -121,8 +124,8 @@ export class PersistenceModel {
   }
 
   /**
-   * Returns how far clocks have jumped in one direction since a write. This matters because downtime is measured with
-   * the wall clock.
+   * Returns the total distance that clocks have jumped in one direction since a write. Jumps affect TTLs, because a
+   * restarted peer measures its downtime with the wall clock.
    */
   #sumClockJumpsMs(write: Write, direction: 1 | -1): number {
     return this.clockJumps.reduce((sum, { at, ms }) => sum + (at >= write.at ? Math.max(0, direction * ms) : 0), 0)

@@ -36,7 +36,7 @@ export class PersistenceOperator {
   readonly #network: Network
   readonly #slots: readonly PeerSlot[]
   #processCount = 0
-  /** Whether code has run since promises last had a chance to settle. */
+  /** Whether any simulated code has run since pending promise callbacks were last flushed. */
   #hasRunSinceFlush = false
 
   constructor(world: World, findings: FindingCollector<Rule>) {

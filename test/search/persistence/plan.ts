@@ -30,16 +30,19 @@ type PeerStep =
   | Command
   /** Creates a process without starting its peer. */
   | { readonly op: 'spawn' }
-  /** Kills the process. Its unsynced writes stay in the host's cache. */
+  /** Kills the process. Its unsynced writes survive in the host's page cache. */
   | { readonly op: 'kill' }
-  /** Kills all processes of the peer's host, and damages their unsynced writes. */
+  /** Simulates a power failure, which kills all processes on the peer's host and damages their unsynced writes. */
   | { readonly op: 'powerOff' }
-  /** Waits for the peer's pending `ready()`, `flushShared()` and `stop()`. */
+  /** Waits for the peer's pending `ready()`, `flushShared()` and `stop()` calls. */
   | { readonly op: 'await' }
   | { readonly op: 'fillDisk' | 'freeDisk' }
   | { readonly op: 'skew' | 'stall'; readonly ms: number }
 
-/** A step that doesn't apply to its peer's state is skipped, so any subset of a plan is a valid plan. */
+/**
+ * One action in a plan. A step is skipped if it doesn't apply to its peer's current state, so any subset of a plan is a
+ * valid plan.
+ */
 export type Step =
   | (PeerStep & { readonly peer: number })
   | { readonly op: 'wait'; readonly ms: number }

@@ -17,9 +17,12 @@ import { MinimumState, type PersistenceModel, type PersistenceView } from './mod
 import { dayMs, deletionMsByMap, type Command, type MapCommand, type MapName } from './plan.js'
 import type { Rule } from './rules.js'
 
-/** A running peer merges the file of a dead process within this time. */
+/** A running peer must merge the file that a dead process left on its disk within this time. */
 const maxFileAdoptionMs = 300_000
-/** A call made this soon after the disk was freed can still share the result of a save that was already failing. */
+/**
+ * A `flushShared()` call may still fail this long after disk space was freed, because it can join a save that was
+ * already failing.
+ */
 const failedSaveOverlapMs = 100
 
 export interface PersistenceSetup {
@@ -37,22 +40,25 @@ export interface PersistenceSetup {
   readonly log: (text: string) => void
 }
 
-/** One process, with one peer object. */
+/** The test program for one process, which has a single `Telepathine` instance. */
 export class PersistenceProgram {
-  /** The names of the calls that haven't settled. */
+  /** The names of the calls, such as `stop()`, whose promises haven't settled. */
   readonly pending: string[] = []
   readonly #setup: PersistenceSetup
   readonly #clock: VirtualClock
   readonly #peer: Telepathine
   readonly #writerIds: WriterIdWatcher
   readonly #maps: Record<MapName, SharedMap<string>>
-  /** The data that the peer must have: its own writes, and whatever was confirmed on its disk before it started. */
+  /**
+   * The data that the peer must have: its own writes, and whatever was confirmed as saved on its disk before it
+   * started.
+   */
   readonly #minimumState = new MinimumState()
   readonly #confirmed = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
   #stopCount = 0
-  /** The value of `#stops` for the latest `stop()` call that confirmed its data. */
+  /** The sequence number (`#stopCount`) of the latest `stop()` call that saved all of the peer's data. */
   #lastSavedStop = 0
   #writeCount = 0
 
@@ -93,7 +99,7 @@ export class PersistenceProgram {
       else if (command.op === 'add') this.#incrementCounters()
       else this.#stop()
     } catch (error) {
-      // A restart waits for the previous `stop()` to finish, so writes can still be rejected.
+      // `start()` waits for the previous `stop()` to finish, so writes can be rejected until then.
       this.#checkError(command.op, error, errorCodeOf(error) === 'ERR_STOPPED' && this.pending.includes('stop()'))
     }
   }
@@ -170,8 +176,8 @@ export class PersistenceProgram {
   }
 
   /**
-   * Increments the shared counter and a per-process one, because in the shared counter a lost increment could mask a
-   * duplicate.
+   * Increments both the cluster-wide counter and one that only this process uses, because in the cluster-wide counter a
+   * lost increment could mask a duplicated one.
    */
   #incrementCounters(): void {
     const { model, label } = this.#setup
@@ -238,7 +244,7 @@ export class PersistenceProgram {
     const [at, stops, wasStopped] = [this.#clock.now(), this.#stopCount, this.#state === 'stopped']
     const settled = (): boolean => {
       this.pending.splice(this.pending.indexOf(call), 1)
-      // The simulator resolves the `stop()` of a process that it kills.
+      // The simulator resolves a pending `stop()` call when it kills the process, so ignore results after that.
       return this.#state !== 'dead'
     }
     const isExpected = (code: unknown): boolean =>
@@ -258,7 +264,8 @@ export class PersistenceProgram {
 
   #checkError(what: string, error: unknown, isExpected: boolean): void {
     const { findings, log, label } = this.#setup
-    // A killed process's promises still settle, so its startup can continue and then fail to bind.
+    // Ignore errors from a killed process. Its promises still settle, so its startup can continue and then fail to bind
+    // the port.
     if (this.#state === 'dead') return
     const message = `${label}: ${what} fails: ${errorReason(error)}`
     log(message)

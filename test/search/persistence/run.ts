@@ -12,7 +12,10 @@ export interface PersistenceOutcome {
   readonly history: { lines(): readonly string[] }
 }
 
-/** Runs a plan until its first finding. Thresholds are global, so a process can only run one plan at a time. */
+/**
+ * Runs a plan, stopping at the first rule violation. A plan changes the library's global `thresholds`, so a process can
+ * only run one plan at a time.
+ */
 export async function run({ world, steps }: Plan): Promise<PersistenceOutcome> {
   const findings = new FindingCollector<Rule>(0)
   const { tally, check } = findings

@@ -2,7 +2,7 @@ import t from 'tap'
 import { AgreementCheck, agreementTimeoutMs } from '../../../simulation/checks/agreement.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
-/** Two peers, each with a number that only increases. */
+/** Runs the agreement check on two peers. The owner holds an increasing number, and the observer holds a copy of it. */
 class Pair {
   readonly known = { observer: 0, owner: 0 }
   isCut = false

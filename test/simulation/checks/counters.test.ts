@@ -4,11 +4,11 @@ import { CheckHarness } from '../fixtures/harness.js'
 
 interface Harness {
   readonly found: readonly string[]
-  /** Increments the owner's share, without replicating it yet. */
+  /** Increments the writing peer's counter share, without replicating it yet. */
   add(amount: number): void
-  /** Sets the shares that the observer sees, and runs the check. */
+  /** Sets the counter shares that the reading peer sees, and runs the check. */
   reads(shares: Readonly<Record<string, number>>): void
-  /** Returns the owner's share that the observer hasn't caught up with, if any. */
+  /** Describes a counter share that is out of date on the reading peer, or returns undefined if there is none. */
   lacks(): string | undefined
 }
 

@@ -9,7 +9,7 @@ interface Harness {
   reads(next: MapReading): void
 }
 
-/** Sets up the map check for one key, whose observed value the test controls. */
+/** Sets up the shared map check for a single key. The test controls which value the reading peer sees. */
 function harness(): Harness {
   let reading: MapReading = { id: undefined, stamp: 0 }
   const c = new CheckHarness((context) => new SharedMapsCheck(context, () => reading))
@@ -78,8 +78,8 @@ t.test('detects a value that is readable after its expiry', async (t) => {
 })
 
 /**
- * Makes the observer read a value with timestamp 5 and no TTL, and then the expiry or deletion of a competing write
- * from another peer.
+ * Simulates a lost write. The reading peer first sees a value with timestamp 5 and no TTL. That value then disappears,
+ * because the competing write `rival` replaces it and expires, or is a deletion.
  */
 function losesTo(rival: Partial<MapWrite>): Harness {
   const c = harness()

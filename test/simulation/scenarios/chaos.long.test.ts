@@ -4,7 +4,7 @@ import type { Scenario } from '../../../simulation/scenarios/scenario.js'
 import { hasPassed, formatReplayCommand } from '../../../simulation/scenarios/shrink.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
-/** Regression seeds, which originally failed without the message fuzzer. */
+/** Random seeds that once exposed a bug. They run without the message fuzzer, as they did when they failed. */
 const seeds = [2, 5, 7, 9, 16, 20, 1020, 1130, 1164, 1172, 2012, 3054, 3057, 5051, 10501]
 
 for (const seed of seeds) {
@@ -17,8 +17,8 @@ for (const seed of seeds) {
 }
 
 /**
- * Regression runs with all step kinds enabled: the scenario, the seed, and optionally the number of peers. Add every
- * seed that fails.
+ * Regression runs with every kind of action and fault enabled. Each entry has the scenario, the random seed, and
+ * optionally the number of peers. Add any seed that fails to this list.
  */
 const runs: readonly (readonly [Scenario, number, number?])[] = [
   [signed, 9],

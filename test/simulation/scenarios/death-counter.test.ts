@@ -3,7 +3,9 @@ import type { Telepathine } from '../../../lib/telepathine.js'
 import { DeathCounter } from '../../../simulation/scenarios/death-counter.js'
 import { Simulation } from '../../../simulation/simulation.js'
 
-/** Starts four peers, and tracks drops with the first as the faulty peer. */
+/**
+ * Starts four peers, and counts how often they declare each other dead. The first peer is treated as the faulty one.
+ */
 async function counted(): Promise<{ sim: Simulation; drops: DeathCounter }> {
   const sim = new Simulation({ peers: 4 })
   await sim.run(2_000)

@@ -12,7 +12,7 @@ t.test('without packet loss, the reported traffic per new byte matches the bytes
 })
 
 t.test('link bandwidth limits the rate at which updates reach other peers', async (t) => {
-  // Each peer writes 100 values of 1 kB per second for 29 readers, but its link has capacity for only 69.
+  // Each peer writes 100 values of 1 kB per second, but its link can deliver only 69 per second to its 29 readers.
   const { figures, isConverged } = overload.run({ seed: 1, peers: 30, seconds: 0.2, loss: 0 }, () => {})
   const spread = Number(figures.spreadPerPeerPerSecond)
   t.ok(spread < 75, `${spread} updates a second`)

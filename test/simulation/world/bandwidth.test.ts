@@ -2,7 +2,7 @@ import t from 'tap'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { hosts, type TestHost } from '../fixtures/wire.js'
 
-/** Three connected hosts without latency. A segment of 1,400 bytes takes 10 ms at {@link rate}. */
+/** Creates three connected hosts with no latency between them. A segment of 1,400 bytes takes 10 ms at {@link rate}. */
 function connected() {
   const { world, hosts: three } = hosts(3, { latencyMs: [0, 0] })
   const [a, b, c] = three as [TestHost, TestHost, TestHost]

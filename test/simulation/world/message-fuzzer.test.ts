@@ -50,7 +50,8 @@ long('random bytes after a valid header cause no exception and no large allocati
   for (let i = 0; i < 20_000; i++) {
     const head = pick(dice, heads) ?? new Uint8Array(0)
     const bytes = new Uint8Array(head.length + dice.below(200))
-    // Mix in small bytes, which decode as small lengths and counts, whereas a set high bit yields huge ones.
+    // Mix in small byte values, which decode as plausible lengths and counts. Bytes with the high bit set decode as
+    // huge ones.
     for (let at = head.length; at < bytes.length; at++) bytes[at] = dice.below(dice.below(2) === 0 ? 16 : 256)
     bytes.set(head)
     const before = process.memoryUsage().arrayBuffers

@@ -24,7 +24,7 @@ t.test('a large frame that is already fully written is not overtaken', async (t)
 
 t.test('a large frame sends one chunk after every 256 KiB of small frames', async (t) => {
   const small = Array.from({ length: 20 }, () => 65_536)
-  // Two of its four chunks are written before the small frames are added.
+  // Two of the large frame's four chunks are written before the small frames are added.
   t.equal(order(queueOf([250_000, ...small])).indexOf(250_000), 8)
 })
 

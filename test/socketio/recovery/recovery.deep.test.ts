@@ -29,7 +29,7 @@ interface Process {
 class Site {
   readonly all: Process[] = []
   readonly live = new Set<Process>()
-  /** Each client's packets, with a new list for each connection that didn't recover. */
+  /** Each client's packets, with one list per session. A connection that fails to recover starts a new session. */
   readonly clients: Tick[][][] = []
   recovered = 0
   readonly #t: Test
@@ -75,8 +75,8 @@ class Site {
   }
 
   /**
-   * Waits for the clients to reconnect, then has the live servers emit their last ticks. Returns any violations of the
-   * recovery guarantee.
+   * Waits for the clients to reconnect, then has the live servers emit their last packets. Returns a description of
+   * each packet that was lost, duplicated or reordered within a session.
    */
   async end(): Promise<string[]> {
     await sleep(3_000)
@@ -98,7 +98,8 @@ class Site {
     const options = { transports: ['websocket'], forceNew: true, reconnectionDelay: 100, reconnectionDelayMax: 300 }
     const socket = io(any(this.live).url, options)
     socket.io.on('reconnect_attempt', () => Object.assign(socket.io, { uri: any(this.live).url }))
-    // The client emits a new connection's packets before its `connect` event.
+    // Buffers the packets of a new connection, because the client emits them before its `connect` event tells us
+    // whether the session was recovered.
     let early: Tick[] | undefined = []
     socket.on('tick', (tick: Tick) => (early ?? runs.at(-1)!).push(tick))
     socket.on('disconnect', () => (early = []))

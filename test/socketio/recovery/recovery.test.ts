@@ -188,7 +188,8 @@ for (const count of [2, 4]) {
       await cluster.drop(client)
       await cluster.connect(cluster.add(), client)
     }
-    // The first new server gives up waiting for the sender's packets after 5 s, and checks its sessions for gaps.
+    // After 5 s, the first new server stops waiting for the departed server's packets, and checks whether its sessions
+    // missed any.
     for (const server of [first, cluster.servers.at(-1)!]) {
       await cluster.drop(client)
       await cluster.connect(server, client)

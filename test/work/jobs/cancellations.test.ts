@@ -54,7 +54,7 @@ t.test('reports the outcome of a canceled job only after its handler has finishe
   )
   const token = await crew.work(0).enqueue('tidy')
   await sim.run(100)
-  // This must also hold while the service is being withdrawn.
+  // Withdraw the service first, because the outcome must wait for the handler even during a withdrawal.
   void withdraw({ grace: 60_000 })
   for (const at of [0, 1])
     crew

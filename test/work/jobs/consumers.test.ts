@@ -194,7 +194,7 @@ t.test('emit() rejects after shutdown abandons the job, without causing an unhan
   const call = await crew.value(started.promise)
   await crew.value(sim.peers[1]!.stop({ grace: 100 }))
 
-  // An unhandled rejection fails the test.
+  // Ignore this promise on purpose: if it causes an unhandled rejection, the test fails.
   void call.emit(1)
   await t.rejects(call.emit(2), { code: 'ERR_STOPPED' })
   await setImmediate()

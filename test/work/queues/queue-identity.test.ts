@@ -8,7 +8,7 @@ import { captureWarnings } from '../../fixtures/warnings.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import { forEver } from '../fixtures/simulated.js'
 
-/** The first two peers share a queue, and the third has its own. */
+/** Creates three simulated peers. The first two share a queue, and the third has its own. */
 async function cluster() {
   const sim = new Simulation({ peers: 3 })
   const [shared, own] = [await openQueue('memory:'), await openQueue('memory:')]

@@ -5,7 +5,7 @@ import { Dispatcher, openQueue, Queue } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { World } from '../../fixtures/world.js'
 
-/** Creates an in-memory queue with a peer directory supplied by the test. */
+/** Creates an in-memory queue whose peer registry (the engine's `directory`) is supplied by the test. */
 async function queueWith(directory: Partial<EngineDirectory>): Promise<Queue> {
   const { engine } = await openQueue('memory:')
   const whole = { announce: async () => undefined, peers: async () => [], localAddress: async () => undefined }
@@ -13,7 +13,7 @@ async function queueWith(directory: Partial<EngineDirectory>): Promise<Queue> {
 }
 
 t.test('peers that all read an empty peer list find each other without waiting for the next poll', async (t) => {
-  // Each peer's first lookup finishes either before or after its own registration.
+  // Test both orders: each peer's first read of the peer list finishes before its own registration, or after it.
   for (const lookMs of [1, 200]) {
     const world = new World()
     const listed: string[] = []

@@ -9,8 +9,8 @@ import { fileTimeoutMs } from '../../fixtures/limits.js'
 const [size, concurrency, taskMs, runMs] = [32, 2, 3_000, 60_000]
 
 /**
- * Runs all workers at 80% utilization. Returns the mean wait as a multiple of the mean task duration, and the overhead
- * in messages per peer per second.
+ * Runs all workers at 80% utilization. Returns the mean time that calls wait, as a multiple of the mean task duration,
+ * and the load-balancing overhead in messages per peer per second.
  */
 async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random') {
   const sim = new Simulation({ peers: size, seed: 1 })

@@ -12,7 +12,10 @@ async function setting() {
     new Promise((resolve) => sim.peers[index]!.after(ms, () => resolve(index)))
   for (const index of [0, 1]) work[index]!.serve('resize', () => later(index, 100), { concurrency: 4 })
   await sim.run(2_000)
-  /** Makes one call per slot in the cluster. Returns how many of these calls each worker completed without queueing. */
+  /**
+   * Makes eight calls, one for each slot in the cluster. Returns how many of these calls each worker completed without
+   * queueing.
+   */
   const fill = async (caller: Dispatcher, options: CallOptions = {}): Promise<number[]> => {
     const answered = [0, 0]
     for (let i = 0; i < 8; i++) {
@@ -63,7 +66,8 @@ t.test("a caller uses a worker's free slots after a burst of entity calls, and d
   await sim.run(2_000)
   waitIn(3, 20, 0)
   await sim.run(12_000)
-  // The reply to the first call reports the other 20 as load, but they finish before the next advertisement is due.
+  // The reply to peer 2's call includes peer 3's 20 calls in the worker's load, but those calls finish before the
+  // worker's next load advertisement is due.
   waitIn(2, 1, 10)
   waitIn(3, 20, 20)
   await sim.run(2_000)

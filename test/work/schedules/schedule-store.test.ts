@@ -18,8 +18,8 @@ function record(lastMs: number): ScheduleRecord {
 }
 
 /**
- * Opens a writer and a reader on the same queue. The test can count the reader's record reads and delay their
- * responses.
+ * Opens two schedule stores on the same queue, one for writing and one for reading. The test can count how many records
+ * the reading store fetches, and delay the responses to its reads.
  */
 async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
   const queue = await openQueue('memory:')

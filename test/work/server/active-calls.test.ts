@@ -12,7 +12,7 @@ import { forEver } from '../fixtures/simulated.js'
 
 const free = { inflight: 0, heldBytes: 0, pending: 0 }
 
-/** Creates a cluster in which peer 1 serves `it` with a concurrency of 1. */
+/** Creates a cluster in which peer 1 serves a service named `it` with a concurrency of 1. */
 async function serving(handlerOf: (crew: Crew) => Handler, options: ServeOptions<never> = {}) {
   const crew = await Crew.of(2)
   crew.work(1).serve('it', handlerOf(crew), { concurrency: 1, ...options })
@@ -79,7 +79,7 @@ t.test('with onCallerLost: finish, a stream ignores backpressure once its caller
 
 long('with onCallerLost: finish, an idle source is eventually closed once its caller is lost', async (t) => {
   for (const kind of ['stream', 'request'] as const) {
-    // The handler returns its source either before or after the caller is lost.
+    // Test both orders: the handler returns its iterator before the caller is lost, or after.
     for (const returnsMs of [1, 1_000]) {
       const source = new EventEmitter()
       let isClosed = false

@@ -8,7 +8,7 @@ import { RPCServer } from '../../../lib/work/server/server.js'
 import { Service } from '../../../lib/work/server/service.js'
 import { Crew } from '../fixtures/crew.js'
 
-/** A fake peer port with its own clock. It rejects advertisements while `isOverloaded` is set. */
+/** A fake `PeerPort` with a manual clock. It rejects advertisements while `isOverloaded` is set. */
 class FakePort {
   readonly name = 'a:1'
   readonly isRunning = true

@@ -5,7 +5,10 @@ import { Crew } from '../fixtures/crew.js'
 
 const latencyMs = 40
 
-/** Adds a worker whose initial sync delays its first calls by several hundred milliseconds. */
+/**
+ * Creates a caller and a joining worker. The worker's initial sync delays the first calls to it by several hundred
+ * milliseconds.
+ */
 async function syncingWorker(handler: Handler<string>) {
   const crew = await Crew.of(1, { latencyMs: [latencyMs, latencyMs] })
   for (let i = 0; i < 100; i++) crew.peer(0).set(`page ${i}`, Buffer.alloc(20_000))

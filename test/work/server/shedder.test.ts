@@ -9,7 +9,8 @@ import { long } from '../../fixtures/long.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 
 /**
- * Starts a worker whose handler runs for `msOf(input)` milliseconds. It calls `done` only if the call was not aborted.
+ * Starts a worker whose handler runs for `msOf(input)` milliseconds. The handler then calls `done`, unless the call was
+ * aborted.
  */
 async function worker(
   concurrency: number,

@@ -1,7 +1,10 @@
 import t from 'tap'
 import { StatusChangeDetector } from '../../../lib/work/server/status-change-detector.js'
 
-/** Feeds the detector one minute of `usual` statuses, then returns the change score of `last`. */
+/**
+ * Feeds the detector 60 statuses from `usual`, one per second. Returns the score that it then gives to the change to
+ * the status `last`.
+ */
 function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
   const surprise = new StatusChangeDetector()
   for (let second = 0; second < 60; second++) surprise.record(usual(second))

@@ -73,13 +73,14 @@ t.test('stack traces are not sent by default, however deeply the error is nested
     Object.entries(wrappers).flatMap(([place, wrap]) => {
       const text = bytesOf(wrap(inner), false)
       const leaks = / {2}at |error-record\.test|evalmachine|node:|stack trace/.test(text)
-      // Circular data can't be encoded, so this combination is expected to lose the message.
+      // Circular data can't be encoded, so a circular object in an error's `data` is expected to lose the inner error's
+      // message.
       const isLost = !text.includes('no funds') && `${kind} ${place}` !== 'circle data'
       return leaks || isLost ? [`${kind} in ${place}: ${text}`] : []
     }),
   )
   t.strictSame(wrong, [])
-  // Node.js versions wrap the line at different places.
+  // Normalize whitespace, because different Node.js versions wrap the inspected value at different places.
   t.equal(sent({ error, status: 402 }).message.replaceAll(/\s+/g, ' '), '{ error: [Error: no funds], status: 402 }')
   t.match(bytesOf({ error }, true), /error-record\.test/)
   t.end()

@@ -39,7 +39,7 @@ for (const [who, blocked] of Object.entries({ caller: 0, worker: 1 })) {
     })
     await sim.run(100)
     for (const blockMs of [0, 1_000, 12_000]) {
-      // The last five values reset the connection while the responses are in flight.
+      // The last five values of `breakMs` reset the connection while the responses are in flight.
       for (const breakMs of [0, 900, 4_000, ...[0, 1, 2, 4, 7].map((ms) => Math.max(100, blockMs) + ms)]) {
         runs = 0
         const outcomes = Promise.all([
@@ -126,8 +126,8 @@ t.test('a call is not reported as lost before its resent result arrives', async 
   worker.port.send = () => 0
   const call = crew.watch(crew.work(0).request('it'))
   await crew.sim.run(100)
-  // The caller's list of pending calls arrives, and in the same event loop iteration a new connection replaces the one
-  // that lost the result.
+  // The worker receives the caller's list of pending calls. In the same event loop iteration, a new connection replaces
+  // the connection on which the result was lost.
   worker.frame = (bytes, from) => {
     frame(bytes, from)
     worker.frame = frame

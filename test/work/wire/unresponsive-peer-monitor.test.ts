@@ -5,8 +5,8 @@ import { long } from '../../fixtures/long.js'
 import { Crew } from '../fixtures/crew.js'
 
 /**
- * Creates a cluster in which every peer except the first serves `block`. The input lists how long the handler stalls
- * its peer on each attempt.
+ * Creates a cluster in which every peer except the first serves `block`. The input of a `block` call is an array with
+ * one duration per attempt: how long the handler stalls its peer, in ms.
  */
 async function blocking(peers: number) {
   const crew = await Crew.of(peers)

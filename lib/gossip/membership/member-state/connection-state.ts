@@ -36,7 +36,10 @@ export class ConnectionState {
     return this.#lastKnownBacklogBytes >= thresholds.highWaterMarkBytes
   }
 
-  /** Whether even relayed broadcasts should skip it. Anti-entropy later sends only what is still current. */
+  /**
+   * Whether the backlog is so large that even relayed broadcasts should skip this connection. Anti-entropy later sends
+   * only the entries that are still current.
+   */
   get isOverloaded(): boolean {
     return this.#lastKnownBacklogBytes > overloadFactor * thresholds.highWaterMarkBytes
   }

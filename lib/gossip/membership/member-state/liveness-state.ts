@@ -1,7 +1,7 @@
 import type { PhiAccrualDetector } from '../phi.js'
 import { Suspicion } from './suspicion.js'
 
-/** The public API treats a suspect as alive. */
+/** The liveness of a member. The public API treats `suspect` as alive. */
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /** The properties of `Member` that only this file writes. */
@@ -15,15 +15,13 @@ interface HasLivenessState {
 export class LivenessState {
   static readonly initial: Readonly<LivenessState> = Object.freeze(new LivenessState())
 
-  /** Set while this peer watches the member. */
+  /** The failure detector for the member's heartbeats. Set only while this peer watches the member. */
   detector: PhiAccrualDetector | undefined = undefined
-  /**
-   * Whether the member is watched only until its next heartbeat, for example because it didn't respond to an exchange.
-   */
+  /** Whether the member is watched only until its next heartbeat, for example because it didn't respond to a digest. */
   isWatchedTemporarily = false
   probedAt = -Infinity
   suspicion: Readonly<Suspicion> | undefined = undefined
-  /** The heartbeat in the member's latest refutation. */
+  /** The heartbeat with which the member last refuted a suspicion. */
   refutedBeat = 0
   /** The member's heartbeat when it was declared dead. Only a higher one revives it. */
   deadBeat = 0
@@ -109,7 +107,7 @@ export class LivenessState {
     if (liveness.wasRefused) liveness.ignoresRefusals = true
   }
 
-  // ---- after this peer has slept
+  // ---- after this process was suspended
 
   static markUnverified(member: HasLivenessState, since: number): void {
     const liveness = LivenessState.#getWritableState(member)

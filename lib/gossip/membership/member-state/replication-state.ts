@@ -12,8 +12,8 @@ export class ReplicationState {
   /** The version of the local log that the member has acknowledged in a receipt. */
   ackedVersion = 0
   /**
-   * Broadcasts up to this local version may have bypassed the member's connection, because it opened later or the
-   * member was lagging.
+   * Broadcasts of the local log up to this version may not have been sent over the member's connection, because the
+   * connection opened later or the member was lagging.
    */
   bypassedVersion = 0
   /** The value of `TableStore.changes` when the member's tables last had the same values as the local ones. */
@@ -24,8 +24,8 @@ export class ReplicationState {
   /** More of the member's log is expected until this time, so no repair is needed yet. */
   incomingUntil = -Infinity
   /**
-   * More broadcasts from the member are expected until this time, because they are arriving in order and indicate that
-   * more will follow.
+   * More broadcasts from the member are expected until this time, because its broadcasts are arriving in order and
+   * indicate that more will follow.
    */
   broadcastsUntil = -Infinity
   /**
@@ -35,7 +35,10 @@ export class ReplicationState {
   outOfOrderVersion = 0
   /** Whether this peer is pulling the member's log; see `bulk/pulls.ts`. */
   isBeingPulled = false
-  /** When this peer last reported that it omitted entries of the member's log, per cause. */
+  /**
+   * When this peer last reported that it didn't store entries of the member's log because of a size limit, for each
+   * kind of limit.
+   */
   omissionReportedAt: Readonly<Partial<Record<OmissionCause, number>>> | undefined = undefined
 
   static #getWritableState(member: HasReplicationState): ReplicationState {
@@ -45,7 +48,10 @@ export class ReplicationState {
 
   // ---- what the member has received from this peer
 
-  /** Receipts are cumulative and can arrive out of order, so a lower version is ignored. */
+  /**
+   * Records a receipt for the local log. Receipts are cumulative and can arrive out of order, so a lower version is
+   * ignored.
+   */
   static ack(member: HasReplicationState, version: number): void {
     if (version > member.replication.ackedVersion) ReplicationState.#getWritableState(member).ackedVersion = version
   }
@@ -54,7 +60,7 @@ export class ReplicationState {
     ReplicationState.#getWritableState(member).bypassedVersion = version
   }
 
-  /** Forgets all versions of the local log, which a new incarnation has renumbered. */
+  /** Resets `ackedVersion` and `bypassedVersion`, because a new incarnation has renumbered the local log. */
   static resetLocalVersions(member: HasReplicationState): void {
     if (member.replication === ReplicationState.initial) return
     const replication = ReplicationState.#getWritableState(member)

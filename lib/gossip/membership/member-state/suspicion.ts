@@ -5,9 +5,9 @@ const maxObservers = 16
 export class Suspicion {
   /** When the suspicion's timeout started. */
   since: number
-  /** The suspected heartbeat. A higher one refutes the suspicion. */
+  /** The member's heartbeat at the time of the suspicion. A higher one refutes the suspicion. */
   readonly beat: number
-  /** The highest heartbeat that the member's regular observers have suspected. */
+  /** The highest heartbeat in any suspicion from the member's regular observers. */
   latestBeat: number
   /** Whether this peer has written the suspicion to its log. */
   isAnnounced = false
@@ -18,7 +18,7 @@ export class Suspicion {
   unansweredSince: number | undefined = undefined
   /** Whether another peer has reported the suspect as dead. */
   isReportedDead = false
-  /** How many times this peer has tried to connect to the suspect to check that report. */
+  /** How many times this peer has tried to connect to the suspect to verify a report of its death. */
   deathCheckCount = 0
   readonly #observers = new Set<string>()
 

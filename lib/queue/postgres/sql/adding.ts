@@ -26,7 +26,10 @@ begin
 end`,
 )
 
-/** Removes and returns the oldest jobs in the inbox, up to the limit that one statement can store. */
+/**
+ * Removes and returns the oldest jobs in the `inbox` table, where other transactions stage their jobs. It takes only as
+ * many as one statement can store.
+ */
 const takeFromInboxSql = defineHelper(
   'unstage(out staged @.inbox[], out has_more boolean)',
   'record',
@@ -49,9 +52,9 @@ end`,
 )
 
 /**
- * Links a stored job to its dependencies, and blocks it if it has to wait. A failure is recorded in the link
- * immediately, because a sweep that can't see this link yet may remove the outcome. Only an older job can be a
- * dependency, so there are no cycles.
+ * Adds a row to `links` for each of a stored job's dependencies that hasn't succeeded, and blocks the job if it has to
+ * wait. A failed dependency is recorded in its link immediately, because a sweep that can't see the link yet may remove
+ * the outcome. Only an older job can be a dependency, so there are no cycles.
  */
 const linkDependenciesSql = defineHelper(
   'link(job @.inbox, now_ms bigint)',
@@ -82,11 +85,12 @@ const expiredTokensSql = (tokens: string): string =>
   `array(select token from jobs where token = any(${tokens}) and ${stateIn('done', 'failed')} and due + 0 <= now_ms)`
 
 /**
- * Stores new jobs and jobs from the inbox. The first job with each token wins, even if it is still in the inbox.
+ * Stores new jobs (`added`) and jobs taken from the `inbox` table (`staged`). The first job with each token wins, even
+ * if it is still in the inbox.
  *
- * An expired job's links must be removed before its key is reused. If there are too many for one statement and
- * `may_postpone` is set, no jobs are stored yet. The staged jobs then go back to the inbox, and the caller resends the
- * new jobs.
+ * An expired job's dependency links must be removed before its idempotency key is reused. If there are too many for one
+ * statement and `may_postpone` is set, no jobs are stored yet. The staged jobs then go back to the inbox, and the
+ * caller resends the new jobs.
  */
 const storeJobsSql = defineHelper(
   'admit(staged @.inbox[], added @.inbox[], may_postpone boolean, now_ms bigint)',
@@ -154,11 +158,13 @@ end`,
 
 /**
  * Adds a job, or a `BlobChunk` of its blob, within the user's transaction, without locking any other row. Returns the
- * dependencies that the transaction can't see. It records the final outcomes that it does see, because they may expire
- * before the commit. For a `DedupedArgument`, it returns the token instead, and locks the waiting job.
+ * dependencies that the transaction can't see. The final outcomes of the other dependencies are recorded with the job,
+ * because they may expire before the commit. For a `DedupedArgument`, it locks the waiting job and returns its token
+ * instead.
  *
- * Either the process's row or a matching identity (`place`) proves that the client is connected to the queue's
- * database. Both are accepted, because a stalled process loses its row, and a moved database has a different identity.
+ * It first checks that the client is connected to the queue's database, by finding either the process's row or a
+ * matching database identity (`place`). Either is accepted, because a stalled process loses its row, and a moved
+ * database has a different identity.
  */
 const stageJobSql = defineEntryPoint(
   'stage',

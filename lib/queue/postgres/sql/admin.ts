@@ -75,8 +75,8 @@ end`,
 )
 
 /**
- * Calls `abort` for the first items in a list, and returns a `tried` event for each. If `admit` postpones their jobs,
- * no item is tried.
+ * Cancels or discards as many of the listed jobs as fit in one statement, and returns a `tried` event for each. If jobs
+ * from the `inbox` table can't be stored yet (see `admit`), none is tried.
  */
 const cancelJobsSql = defineEntryPoint(
   'abort_some',
@@ -165,7 +165,7 @@ begin
 end`,
 )
 
-/** Returns a rate limit permit, unless another process has used one since. */
+/** Gives back an unused rate limit permit, unless another process has used one since. */
 const refundPermitSql = defineEntryPoint(
   'refund',
   `
@@ -175,7 +175,10 @@ begin
 end`,
 )
 
-/** Moves committed jobs out of the inbox, so that counts and lists include them. */
+/**
+ * Moves the jobs that other transactions have committed from the `inbox` table to the `jobs` table, so that counts and
+ * lists include them.
+ */
 const emptyInboxSql = defineEntryPoint(
   'empty_inbox',
   `
@@ -192,8 +195,8 @@ const emptyInboxForV1 = `if not ${isPaged} then perform from empty_inbox#(null, 
 const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)
 
 /**
- * Returns the SQL for the last holder in a page of held jobs, which is null if all remaining jobs fit. The number of
- * jobs per holder is bounded, so the page is too.
+ * Held jobs are paginated by holder ID. Returns the SQL for the last holder ID in the page after `previous`, which is
+ * null if all remaining jobs fit. The number of jobs per holder is bounded, so the page size is too.
  */
 function pageEndHolderSql(previous: string): string {
   return `(select holder from jobs where state = 'held' and holder > ${previous} and ${isPaged}
@@ -201,8 +204,8 @@ function pageEndHolderSql(previous: string): string {
 }
 
 /**
- * Returns a CTE that selects the next jobs in a state's index, after the position in `from.<name>`. If that position is
- * missing, it selects nothing.
+ * Returns a CTE that selects the next page of jobs in one state, for counting. It starts after the position in the
+ * `from.<name>` argument, and selects nothing if that position is missing.
  */
 function pageSql(name: string, filter: string, columns: string, types: readonly string[]): string {
   const position = types.map((type, at) => `(from_all->'${name}'->>${at})::${type}`).join(', ')
@@ -211,8 +214,8 @@ function pageSql(name: string, filter: string, columns: string, types: readonly 
 }
 
 /**
- * Counts jobs by job name and state, reading only the indexes of the states that it counts. The caller adds up the
- * pages.
+ * Counts jobs by job name and state, reading only the indexes of the states that it counts. Each page has partial
+ * counts, which the caller adds up.
  */
 const countJobsByStateSql = defineEntryPoint(
   'depths',

@@ -13,16 +13,19 @@
 import { defineHelper, stateIn, successorExpiryMs, maxRows } from './define.js'
 import { minRecheckMs } from './waits.js'
 
-/** The sweep first checks an ID this long after its job is due, and then every `checkIntervalMs`. */
+/**
+ * The sweep removes `dedupe` IDs whose jobs have finished. It first checks an ID this long after its job is due, and
+ * then every `checkIntervalMs`.
+ */
 const firstCheckMs = 60_000
 const checkIntervalMs = 3_600_000
-/** Maximum number of lock timeouts in one batch. Each one delays the batch by 1 ms. */
+/** Maximum number of `dedupe` IDs that may hit a lock timeout in one batch. Each timeout delays the batch by 1 ms. */
 const maxLockTimeouts = 20
 
 const isUnfinishedSql = stateIn('ready', 'delayed', 'blocked', 'held')
 /**
- * Matches waiting jobs. It excludes possible redeliveries, because a worker that was declared dead may still be running
- * such a job and finish it.
+ * The SQL condition for a job that is waiting to run. It excludes jobs requeued from an expired lease, because the
+ * worker that was declared dead may still be running such a job and finish it.
  */
 const isWaitingSql = `${stateIn('ready', 'delayed', 'blocked')} and holder is null and not is_doubtful`
 
@@ -35,8 +38,9 @@ export function lockDedupeIdSql(id: string): string {
 }
 
 /**
- * Applies a `DedupedArgument` whose ID is already locked. Returns the token of the waiting job. If another statement
- * has locked that job, it waits if `may_wait` is set, and returns null otherwise.
+ * Adds a deduplicated job (a `DedupedArgument`) whose ID is already locked. Returns the token of the job that is then
+ * waiting for that ID. If another statement has locked the waiting job, it waits if `may_wait` is set, and returns null
+ * otherwise.
  */
 const dedupeJobSql = defineHelper(
   'dedupe(given jsonb, may_wait boolean, now_ms bigint)',
@@ -108,7 +112,10 @@ exception when lock_not_available then
 end$$;
 `
 
-/** Applies a list of `DedupedArgument` objects with distinct IDs. An item that produces no event wasn't attempted. */
+/**
+ * Adds a list of deduplicated jobs (`DedupedArgument` objects) with distinct IDs, and returns a `deduped` event for
+ * each one that it attempted.
+ */
 const dedupeJobsSql = defineHelper(
   'dedupe_some(list jsonb, now_ms bigint)',
   'setof json',

@@ -1,18 +1,19 @@
 /**
  * Constants and helpers shared by all parts of the schema. All logic is in SQL functions, so that one statement can do
  * many things, and the server caches their plans even though connections are stateless. `@` stands for the schema, and
- * `#` for the version suffix of a function's name. `../schema.ts` explains how to change them.
+ * `#` for the version suffix of a function's name. `../schema.ts` explains how to change the functions.
  *
- * To avoid deadlocks, a function waits for row locks only in this order: a fence, its process, the `sweep` counter, new
- * keys by token, held jobs by token, and the `lock token` counter. It skips any other row that is locked. A user's
- * transaction may keep a `dedupe` ID and its waiting job locked for a long time.
+ * To avoid deadlocks, a function waits for row locks only in this order: its row in `fences`, its row in `processes`,
+ * the `sweep` counter, new jobs with idempotency keys by token, held jobs by token, and the `lock token` counter. It
+ * skips any other row that is locked. A user's transaction may keep a `dedupe` ID and its waiting job locked for a long
+ * time.
  */
 
 /** A process that has not renewed its lease for this long loses its jobs and locks. */
 export const leaseMs = 10_000
-/** Maximum number of rows that one part of a statement processes. */
+/** Maximum number of rows that one step of a SQL function processes, such as the jobs that it claims or promotes. */
 export const maxRows = 1_000
-/** Maximum number of rows that one part of a statement may read when it only compares or counts them. */
+/** Maximum number of rows that one step of a SQL function may read if it only compares or counts them. */
 export const maxScannedRows = 10_000
 /**
  * A statement stops returning jobs, outcomes or values after this many bytes, so that it finishes within its timeout on
@@ -20,18 +21,21 @@ export const maxScannedRows = 10_000
  */
 export const maxResultBytes = 1 << 20
 /**
- * Maximum encoded size of each kind of argument, in bytes, unless it is a single item. The time to upload arguments
- * counts against the server's `statement_timeout`.
+ * Maximum encoded size of each list of arguments in a statement, in bytes. Only a single item may exceed it. The limit
+ * is needed because the time to upload arguments counts toward the server's `statement_timeout`.
  */
 export const maxArgumentBytes = 1 << 19
-/** A dependency link costs the server about as much as this many bytes of job data. */
+/**
+ * The estimated cost of processing one job dependency (a row in `links`), expressed in bytes of job data. It is used to
+ * limit the size of a statement.
+ */
 export const linkCostBytes = 400
-/** One part of a statement stops accepting jobs once it has processed this many dependency links. */
+/** One step of a SQL function stops processing jobs once it has handled this many dependency links. */
 export const maxLinks = Math.floor(maxResultBytes / linkCostBytes)
 
 /**
- * The expiration time of a deduplicated job that waits for the running job with its ID; see `deduping.ts`. A job with
- * the `after` option never has this value.
+ * A sentinel expiration time that marks a deduplicated job as waiting for the running job with the same ID; see
+ * `deduping.ts`. A job with the `after` option never has this value.
  */
 export const successorExpiryMs = Number.MAX_SAFE_INTEGER
 

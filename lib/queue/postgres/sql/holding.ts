@@ -7,15 +7,21 @@ import { minRecheckMs } from './waits.js'
 
 /** Delay before retrying when another process has locked a rate limit's row. */
 const contentionRetryMs = 5
-/** If a search scans more dead index entries than this, an old snapshot is preventing their removal. */
+/**
+ * A search for ready jobs is treated as slow if it scans more dead index entries than this. That means that an old
+ * transaction snapshot is preventing their removal.
+ */
 const maxDeadIndexEntries = 3_000
-/** Search hints (`floors`) stay this many IDs behind, because jobs with lower IDs may not have been committed yet. */
+/**
+ * The job IDs at which the next search starts (`floors`) are lowered by this much, because jobs with slightly lower IDs
+ * may not have been committed yet.
+ */
 const floorLag = 500
 
 /**
- * Finds the first ready job with a job name, excluding quarantined jobs. While an old snapshot makes that search slow,
- * it also returns `floors`: for each rank, an ID below which it found no job. A search with `floors` starts at those
- * IDs, so it misses requeued jobs.
+ * Finds the first ready job with a job name, excluding quarantined jobs. While an old transaction snapshot makes that
+ * search slow, it also returns `floors`: for each priority, an ID below which it found no job. A later search can start
+ * at those IDs, but then misses requeued jobs.
  */
 const findFirstReadyJobSql = defineHelper(
   'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
@@ -47,7 +53,8 @@ end`,
 )
 
 /**
- * The condition in `take` that the job name isn't paused, and that no rate limit has been added since it was last read.
+ * The SQL condition, checked while claiming jobs, that the job name isn't paused and that no rate limit has been added
+ * since it was last read.
  */
 const isAllowedByControls = `not exists(
           select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))`
@@ -57,8 +64,9 @@ const isAllowedByControls = `not exists(
  * `lib/queue/rate-limiter.ts`. The query that claims the jobs rereads the pause state and rate limit, so they always
  * apply to a job that was added after they were set.
  *
- * If `has_turn` is true, the claimed jobs include the first quarantined job across all requested job names. If it is
- * null, each request gets one quarantined job.
+ * `has_turn` says whether the process may start a quarantined job. If it is true, the first quarantined job across all
+ * requested job names is claimed too. If it is null, as for releases up to 1.4.0, each request gets one quarantined
+ * job.
  */
 const claimJobsSql = defineHelper(
   'take(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint)',
@@ -260,8 +268,9 @@ end`,
 )
 
 /**
- * Reconciles the jobs that a process believes it holds with those that the database lists for a range of its holders.
- * They differ when the response to a batch was lost.
+ * Compares the jobs that a process believes it holds (`known`) with those that the database lists for a range of its
+ * holder IDs. Jobs that the process doesn't know about, because the response to a batch was lost, are requeued. Known
+ * jobs that have been cancelled are reported.
  */
 const reconcileHeldJobsSql = defineHelper(
   'reconcile(lowest uuid, highest uuid, known text[])',

@@ -23,11 +23,11 @@ end`,
 )
 
 /**
- * Requeues the jobs of a process. `why` is `closed`, `expired` or `refused`. A process whose port refuses connections
- * may be alive behind a firewall, so it keeps its lease and the locks that it holds.
+ * Requeues the jobs of a process, and removes its lease and locks. `why` is `closed`, `expired` or `refused`. A process
+ * whose port refuses connections may be alive behind a firewall, so it keeps its lease and the locks that it holds.
  *
- * A job that loses its worker for the second time is quarantined. `take` stores the claim time of quarantined jobs in
- * `due`, which shows which one started last.
+ * A job that loses its worker for the second time is quarantined. For a job that was already quarantined, `due` holds
+ * the time at which it was claimed, which shows which such job started last.
  */
 const evictProcessSql = defineEntryPoint(
   'evict',

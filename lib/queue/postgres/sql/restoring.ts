@@ -8,8 +8,8 @@ import { nowMs, defineHelper } from './define.js'
 const { format, release } = currentFormat('database')
 
 /**
- * How far the sequence jumps after the database is moved. This exceeds the number of IDs that a queue uses between two
- * moves, and 8,000 jumps still stay below the largest safe integer.
+ * How far the ID sequence is advanced after the database is moved without it. This exceeds the number of IDs that a
+ * queue uses between two moves, and 8,000 jumps still stay below the largest safe integer.
  */
 const sequenceJump = 2 ** 40
 
@@ -26,9 +26,9 @@ where name not in (select name from @.counters) on conflict do nothing;
 `
 
 /**
- * Advances the sequence if it has gone backward, which happens because logical replication copies rows but not
- * sequences. The `serials` counter stores a recent sequence value to compare with. Release 1.2.0 has no such counter,
- * but its IDs stay below the first jump.
+ * Advances the ID sequence if it has gone backward. That happens when a database is moved with logical replication,
+ * which copies rows but not sequences. The `serials` counter stores a recent sequence value to compare with. Release
+ * 1.2.0 has no such counter, but its IDs stay below `sequenceJump`.
  *
  * The function runs as the owner, because other roles may not set the sequence. It writes no rows, so it can be called
  * in a user's transaction.

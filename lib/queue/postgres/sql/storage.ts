@@ -44,9 +44,9 @@ end`,
 )
 
 /**
- * Takes a list of `Replacement` objects, and returns the index and new revision of each one that succeeds. A new row
- * gets its revision only after it is inserted, because until then another process could create and remove the same key
- * with a higher revision.
+ * Applies a list of compare-and-set writes (`Replacement` objects), and returns the index and new revision of each one
+ * that succeeds. A new row gets its revision only after it is inserted. Otherwise, another process could create and
+ * remove the same key with a higher revision in between, and the revision would go backward.
  */
 const replaceEntriesSql = defineEntryPoint(
   'replace',
@@ -85,9 +85,12 @@ end`,
 )
 
 /**
- * Returns a new cursor (`mark`), and the records written by transactions that weren't visible at the given cursor. A
- * cursor consists of an epoch and a transaction snapshot. Removing a record or restarting the server starts a new
- * epoch, in which any record may have changed. Subsequent pages use the cursor from the first page.
+ * Returns the names of the records that have changed since the cursor in the `mark` argument, along with a new cursor.
+ *
+ * A cursor consists of an epoch and a transaction snapshot. A record has changed if the transaction that wrote it
+ * wasn't visible in that snapshot. Removals and server restarts can't be tracked this way, so they change the epoch.
+ * For a cursor from another epoch, the names are null, which tells the caller to reread all records. All pages of one
+ * result share the same new cursor.
  */
 const recordChangesSql = defineEntryPoint(
   'record_changes',

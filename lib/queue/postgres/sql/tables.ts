@@ -115,7 +115,8 @@ create index blobs_expiry on @.blobs (expires) where expires is not null;
 `
 
 /**
- * A batch locks its process's row in `fences` instead of its lease, so that a lease renewal never waits for a batch.
+ * The table with which the database ignores a process's outdated batches. It is separate from `processes`, because a
+ * batch locks its process's row here, and a lease renewal must never wait for a batch.
  */
 const fencesTableSql = `
 -- The database ignores the steps of a process up to this number.

@@ -1,13 +1,15 @@
 /**
- * The SQL functions for jobs that are delayed or depend on other jobs. When a dependency succeeds, the links to it are
- * removed, and when it fails, they are marked. Any remaining link therefore shows that a job is still waiting.
- * Processes on release 1.2.0 leave the links to successful jobs behind.
+ * The SQL functions for jobs that are delayed or depend on other jobs. Each dependency is a row in the `links` table.
+ * When a dependency succeeds, its links are removed, and when it fails, they are marked as failed. The first remaining
+ * link is therefore usually enough to show that a job can't start. The exception is links to successful jobs, which
+ * processes on release 1.2.0 leave behind.
  */
 import { defineHelper, stateIn, leaseMs, maxLinks, successorExpiryMs, maxRows } from './define.js'
 
 /**
- * The shortest interval for rechecking a job's dependencies. A row in `nudges` normally ends the wait, but two
- * concurrent transactions can miss each other, so waiting jobs are also rechecked at increasing intervals.
+ * The shortest interval for rechecking a job's dependencies. A job is normally unblocked as soon as its last dependency
+ * finishes, but two concurrent transactions can miss each other's changes, so waiting jobs are also rechecked at
+ * increasing intervals.
  */
 export const minRecheckMs = 200
 const maxRecheckMs = 3_600_000
@@ -55,9 +57,9 @@ end`,
 )
 
 /**
- * Makes locked jobs ready, unless they are still waiting for dependencies. `is_due` is true if the call was triggered
- * by the jobs' due time rather than by a dependency's outcome. Once the limit on links is reached, the remaining jobs
- * are left for a later batch.
+ * Makes the given jobs ready, unless they are still waiting for dependencies. The caller must have locked their rows.
+ * `is_due` is true if the call was triggered by the jobs' due time rather than by a dependency's outcome. Once
+ * `maxLinks` dependencies have been read, the remaining jobs are left for a later batch.
  */
 const promoteJobsSql = defineHelper(
   'promote(tokens text[], is_due boolean, now_ms bigint)',
@@ -108,7 +110,10 @@ begin
 end`,
 )
 
-/** Records in `nudges` that these jobs have a new outcome, if any other jobs depend on them. */
+/**
+ * For each of these jobs that has dependents, adds a row to `nudges`, so that a later batch passes its new outcome on
+ * to them.
+ */
 const recordNewOutcomesSql = defineHelper(
   'nudge(tokens text[])',
   'setof json',
@@ -121,8 +126,8 @@ end`,
 )
 
 /**
- * Unblocks locked jobs that were waiting for dependencies. The jobs in `doomed` have a failed dependency, and those in
- * `relieved` may have no unfinished dependencies left.
+ * Unblocks jobs that were waiting for dependencies. The caller must have locked their rows. The jobs in `doomed` have a
+ * failed dependency, and those in `relieved` may have no unfinished dependencies left.
  */
 const unblockJobsSql = defineHelper(
   'release(doomed text[], relieved text[], now_ms bigint)',
@@ -146,8 +151,8 @@ end`,
 )
 
 /**
- * Propagates committed outcomes to dependent jobs. This is a separate step because dependencies that finish
- * concurrently can't see each other's outcomes until they commit.
+ * Propagates committed outcomes to dependent jobs. This happens in a later transaction, because dependencies that
+ * finish concurrently can't see each other's outcomes until they commit.
  */
 const propagateOutcomesSql = defineHelper(
   'follow_nudges(now_ms bigint)',
@@ -215,9 +220,9 @@ const isPending = `predecessor = job.token
           and waiter between waiters[1] and waiters[cardinality(waiters)] and not is_failed`
 
 /**
- * Removes jobs whose outcomes have expired, processing about `room` links. Dependent jobs keep a record of any failure.
- * A job that still has unprocessed links stays, and its `bytes` column stores the last dependent job that was
- * processed.
+ * Removes jobs whose outcomes have expired, after passing each outcome on to any dependent jobs, which keep a record of
+ * a failure. It processes about `room` dependency links. A job with unprocessed links stays for now, and its `bytes`
+ * column stores the last dependent job that was processed.
  *
  * The caller MUST have locked the `sweep` counter, because two callers could otherwise deadlock on each other's links.
  */

@@ -1,4 +1,4 @@
-// Runs a job on the queue in `QUEUE`, and responds with its outcome.
+// Runs a job on the queue whose URL is in the `QUEUE` environment variable, and responds with the job's outcome.
 import { Telepathine } from 'telepathine'
 import { Dispatcher, openQueue } from 'telepathine/work'
 
