@@ -33,7 +33,7 @@ t.test('the docs have no broken links', async (t) => {
   for (const path of [...guides, ...others, ...api]) t.strictSame(brokenLinks(path), [], path)
 })
 
-long('each anchor of the latest release still exists in README.md and the guides', async (t) => {
+long('every heading anchor from the latest release still exists in README.md and the guides', async (t) => {
   const { commit } = releases.at(-1)!
   const git = (...args: string[]): string => execFileSync('git', args, { cwd: projectRoot, encoding: 'utf8' })
   const released = git('ls-tree', '--name-only', commit, 'docs/').match(/^.+\.md$/gm) ?? []
@@ -45,7 +45,7 @@ long('each anchor of the latest release still exists in README.md and the guides
   }
 })
 
-t.test('no page installs the unrelated package of the same name from the npm registry', async (t) => {
+t.test('no page tells users to install the unrelated telepathine package from the npm registry', async (t) => {
   const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { version: string }
   for (const path of ['README.md', ...guides, ...others]) {
     const { text } = readPage(path)
@@ -56,7 +56,7 @@ t.test('no page installs the unrelated package of the same name from the npm reg
   }
 })
 
-t.test('the version ends in -dev if the changelog has unreleased changes, and matches it otherwise', async (t) => {
+t.test('the package version matches the changelog, or ends in -dev if there are unreleased changes', async (t) => {
   const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { version: string }
   const [latest] = captured(readPage('CHANGELOG.md').text, /^## (\S+)/gm)
   t.equal(latest, version.endsWith('-dev') ? 'Unreleased' : version)
@@ -81,7 +81,7 @@ t.test('README.md links to every guide', async (t) => {
   for (const path of guides) t.ok(links.includes(path), path)
 })
 
-t.test('the replacement code in the tables of docs/migrating.md also appears in its examples', async (t) => {
+t.test('each replacement snippet in the tables of docs/migrating.md also appears in one of its examples', async (t) => {
   const { text, blocks } = readPage('docs/migrating.md')
   const cells = [...text.matchAll(/^\| `.*? \| (.*?) \|$/gm)].map(([, cell]) => cell ?? '')
   // Compare each snippet up to its ellipsis, and skip snippets that are only a name.
@@ -171,7 +171,7 @@ function tripsZsh(command: string): boolean {
   return /[?*[!]|(^|\s)[#=]/.test(bare.replaceAll(/~\/[\w./*-]+/g, ''))
 }
 
-t.test('each command can be pasted into interactive zsh', async (t) => {
+t.test('every shell command in the docs can be pasted into interactive zsh', async (t) => {
   const pages = ['README.md', ...guides, ...others]
   const commands = pages.flatMap(commandsOf)
   t.ok(commands.length > 100)
@@ -194,7 +194,7 @@ t.test('commands in README.md use only plain words and &&, so they also work in 
     t.notOk(isPlain(sample), `catches ${sample}`)
 })
 
-t.test('each code block that is not run states the reason', async (t) => {
+t.test('each code block that the docs tests skip states the reason', async (t) => {
   const silent = [...guides, ...others].flatMap((path) => {
     return readPage(path).blocks.filter(({ info }) => info !== '' && !/^(not run: |needs )\S+/.test(info))
   })

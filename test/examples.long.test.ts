@@ -189,7 +189,7 @@ async function shows(page: string, wanted: number): Promise<boolean> {
   return false
 }
 
-t.test('the cron example runs each occurrence once while membership is stable', async (t) => {
+t.test('the cron example runs each scheduled job exactly once while membership is stable', async (t) => {
   const newcomer = await GuideRunner.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
   await newcomer.bring('examples')
   const port = await freePorts(1)
@@ -321,7 +321,7 @@ function visitorsOn(page: RawClient): string[] {
     .sort()
 }
 
-t.test("the online example shows each visitor's server, and drops the visitors of a dead server", async (t) => {
+t.test("the online users example shows each visitor's server, and removes the visitors of a dead server", async (t) => {
   const [first, , [one = '', other = '']] = await startTwo(t, 'online.js')
   RawClient.ask(t, one, 'GET /live?name=anna')
   const page = RawClient.ask(t, other, 'GET /live?name=ben')
@@ -332,7 +332,7 @@ t.test("the online example shows each visitor's server, and drops the visitors o
   t.strictSame(visitorsOn(page), [`ben at ${new URL(other).host}`])
 })
 
-t.test('the online example survives bad requests, and drops disconnected visitors', async (t) => {
+t.test('the online users example survives bad requests, and removes disconnected visitors', async (t) => {
   const [, , [url = '']] = await startTwo(t, 'online.js')
   for (const name of ['', '%00', 'a%0Ab', 'x'.repeat(2_000)]) {
     t.equal(await RawClient.ask(t, url, `GET /live?name=${name}`).status(), 400, name.slice(0, 9))
@@ -347,7 +347,7 @@ t.test('the online example survives bad requests, and drops disconnected visitor
   await until(() => visitorsOn(page).length === 1)
 })
 
-t.test('the online example sends each page under 100 bytes per visitor when a server dies', async (t) => {
+t.test('the online users example sends a browser less than 100 bytes per visitor who joins or leaves', async (t) => {
   const [first, , urls] = await startTwo(t, 'online.js')
   const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
   const page = pages[1]!
@@ -467,7 +467,7 @@ t.test('the cache example keeps its values across a rolling deploy, and later ev
   t.equal(computed, 60)
 })
 
-t.test('the cache example serves other keys while thousands of requests wait for a slow one', async (t) => {
+t.test('the cache example serves other keys while thousands of requests wait for one slow key', async (t) => {
   const [, work] = await member(t)
   let finish: (value: string) => void
   const slow = new Promise((resolve) => (finish = resolve))
@@ -497,7 +497,7 @@ t.test("the Nest example's services exchange messages, streams and events", asyn
   t.ok(await first.says((text) => text.includes('has joined')), first.output)
 })
 
-t.test('the Nest jobs example finishes its jobs, then closes its services, then its queue', async (t) => {
+t.test('on SIGTERM, the Nest jobs example finishes its jobs before closing its services and its queue', async (t) => {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
@@ -545,7 +545,7 @@ t.test("the Nest transport returns the same responses as Nest's TCP transport", 
   t.match(await collectResponses(client, 'echo', 1n), { error: TypeError })
 })
 
-t.test("the Nest transport delivers events like Nest's TCP transport, and only while listening", async (t) => {
+t.test("the Nest transport delivers events like Nest's TCP transport, and only to running services", async (t) => {
   const [peer, work] = await member(t)
   const [otherPeer, otherWork] = await member(t, peer)
   const [tcp, own, other] = [await overTCP(t), await serviceOn(t, peer, work), await serviceOn(t, otherPeer, otherWork)]
@@ -671,7 +671,7 @@ t.test('the workers example forms a cluster, and replaces a worker that dies', a
   t.equal(await workers.ended, 0, workers.output)
 })
 
-t.test('the thumbnail farm creates thumbnails, and reports files that are not images', async (t) => {
+t.test('the thumbnails example creates thumbnails, and reports files that are not images', async (t) => {
   const newcomer = await GuideRunner.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const pictures = join(newcomer.folder, 'examples')
@@ -688,7 +688,7 @@ t.test('the thumbnail farm creates thumbnails, and reports files that are not im
   }
 })
 
-t.test('thumbnail workers exit when their farm is killed', async (t) => {
+t.test("the thumbnails example's workers exit when their parent process is killed", async (t) => {
   const newcomer = await GuideRunner.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const farm = newcomer.start('exec node examples/thumbnails/farm.js')
@@ -697,14 +697,14 @@ t.test('thumbnail workers exit when their farm is killed', async (t) => {
   t.equal(await farm.ended, null, 'no worker keeps the output open')
 })
 
-t.test('a thumbnail worker exits if its farm exits before the worker has started', async (t) => {
+t.test('a thumbnail worker exits if its parent process exits before the worker has started', async (t) => {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const farm = `require('node:child_process').fork('examples/thumbnails/worker.js', { execArgv: [] }); process.exit()`
   t.equal(await newcomer.start(`node -e "${farm}"`).ended, 0, 'no worker keeps the output open')
 })
 
-t.test('the PNG codec round-trips an image, and decodes every filter and colour type', async (t) => {
+t.test("the thumbnails example's PNG codec decodes every filter and colour type", async (t) => {
   const picture = { width: 3, height: 2, data: Buffer.from(Array.from({ length: 24 }, (_, i) => (i * 83) % 256)) }
   t.strictSame(decode(encode(picture)), picture)
   t.strictSame(shrink(picture, 10), picture, 'nothing is made larger')

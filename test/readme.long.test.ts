@@ -15,7 +15,7 @@ const git = async (...args: string[]): Promise<string> => (await run('git', args
 
 t.setTimeout(fileTimeoutMs)
 
-t.test('following README.md from an empty directory shares a key, an event, a map and a call', async (t) => {
+t.test('the installation steps and examples in README.md work from an empty directory', async (t) => {
   const [, core, packing, installation, program, worker, caller] = readPage('README.md').blocks.filter(
     ({ language }) => language !== 'text',
   )

@@ -17,7 +17,7 @@ t.test('README.md has the commands for the demo and the tests', async (t) => {
   }
 })
 
-t.test('the first example in README.md comes right after those commands, and uses keys and events', async (t) => {
+t.test('the second code block in README.md demonstrates set(), know(), say() and hear()', async (t) => {
   for (const method of ['set', 'know', 'say', 'hear']) t.match(readme.blocks[1]!.code, `.${method}(`)
 })
 
@@ -37,7 +37,7 @@ t.test('README.md and bench/RESULTS.md match bench/results.json', async (t) => {
   t.equal(renderResultsPage(stored), readPage('bench/RESULTS.md').text)
 })
 
-t.test('the published results include every benchmark row', async (t) => {
+t.test('bench/results.json has a result for every benchmark', async (t) => {
   t.strictSame(
     rows.filter(({ id }) => stored[id] === undefined).map(({ id }) => id),
     [],

@@ -60,7 +60,7 @@ t.test('accepts seeds as a comma-separated string', async (t) => {
   }
 })
 
-t.test('a peer on localhost is reachable through the seed :port, even if localhost prefers ::1', async (t) => {
+t.test('a peer on localhost is reachable through a seed like :9000, even if localhost resolves to ::1', async (t) => {
   withIPv6First(t)
   const a = await peerOn(t, 0, [], { address: 'localhost' }).start().ready()
   const b = await peerOn(t, 0, [`:${a.port}`])
@@ -80,7 +80,7 @@ t.test('a peer has a name both before and after it starts', async (t) => {
   await world.stop()
 })
 
-t.test('start() calls its callback, emits start, and resolves ready(), in that order', async (t) => {
+t.test('start() calls its callback, emits the start event, and resolves ready(), in that order', async (t) => {
   const world = new World()
   const order: unknown[] = []
   const peer = world.peer(9_000)
@@ -102,7 +102,7 @@ t.test('start() calls its callback, emits start, and resolves ready(), in that o
   await world.stop()
 })
 
-t.test('setting, expiring and deleting a key fire the right events and arguments on other peers', async (t) => {
+t.test('other peers emit the right events when a key is set, expires or is deleted', async (t) => {
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   const expiresAt = world.clock.wall() + 200
@@ -203,7 +203,7 @@ const hostile = [
   'hasOwnProperty',
 ]
 
-t.test('names such as __proto__ and * are ordinary keys and events', async (t) => {
+t.test('special names such as __proto__ and * work as ordinary key and event names', async (t) => {
   const { world, a, b } = await pair()
   const known: string[] = []
   const heard: string[] = []
@@ -293,7 +293,7 @@ t.test('a handler that throws or rejects does not affect other handlers, and its
   await world.stop()
 })
 
-t.test('emits events and updates the peer lists as peers join, leave, fail and are forgotten', async (t) => {
+t.test('membership events fire and peer lists update as peers join, leave, fail and are forgotten', async (t) => {
   const world = new World()
   const events: unknown[] = []
   const a = world.peer(9_000).start()
@@ -332,7 +332,7 @@ t.test('emits events and updates the peer lists as peers join, leave, fail and a
   await world.stop()
 })
 
-t.test('a new incarnation starts without keys', async (t) => {
+t.test("a new peer that reuses an address does not inherit the previous peer's keys", async (t) => {
   const world = new World()
   const a = world.peer(9_000).start()
   const b = world.peer(9_001, [':9000']).start()
@@ -346,7 +346,7 @@ t.test('a new incarnation starts without keys', async (t) => {
   await world.stop()
 })
 
-t.test('an unknown peer has no keys, and a peer does not list itself', async (t) => {
+t.test('reading an unknown peer returns no keys, and allPeers() excludes the local peer', async (t) => {
   const { world, a } = await pair()
   a.set('k', 1)
   t.strictSame([a.getRemote('1.2.3.4:5', 'k'), a.getRemoteKeys('x'), [...a.entries('x')]], [undefined, [], []])
@@ -355,7 +355,7 @@ t.test('an unknown peer has no keys, and a peer does not list itself', async (t)
   await world.stop()
 })
 
-t.test('addPeer() connects to a new address, and returns false for itself or a known peer', async (t) => {
+t.test('addPeer() connects to a new address, and returns false for the local peer or a known one', async (t) => {
   const world = new World()
   const a = world.peer(9_000).start()
   const b = world.peer(9_001).start()
@@ -390,7 +390,7 @@ t.test('joined() resolves after the initial sync, and rejects if the peer stops'
   await world.stop()
 })
 
-t.test('joined() waits for a seed that is added later, and for 5 s if a seed is unreachable', async (t) => {
+t.test('joined() waits for a seed added with addPeer(), and gives up on an unreachable seed after 5 s', async (t) => {
   const { world, a } = await pair()
   a.set('key', 1)
   const c = world.peer(9_100).start()
@@ -475,7 +475,7 @@ t.test('rejects invalid keys, values and times with an error code, and changes n
   await world.stop()
 })
 
-t.test('set() and say() return false under backpressure until drain, and throw at the hard limit', async (t) => {
+t.test('say() returns false under backpressure, and set() throws at the hard limit', async (t) => {
   const { world, a, b } = await pair()
   let drains = 0
   let heard = 0
@@ -499,7 +499,7 @@ t.test('set() and say() return false under backpressure until drain, and throw a
   await world.stop()
 })
 
-t.test('after() and every() run only while the peer is running, with the peer as this', async (t) => {
+t.test('after() and every() callbacks run only while the peer is running, and are bound to the peer', async (t) => {
   const world = new World()
   const calls: string[] = []
   const peer = world
@@ -612,7 +612,7 @@ t.test('start() and stop() calls can overlap', async (t) => {
   t.equal(world.transports.size, 0)
 })
 
-t.test('a handler can stop the peer, and its last events still reach the others', async (t) => {
+t.test("an event handler can stop its peer, and the peer's last events are still delivered", async (t) => {
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   a.hear('bye', (data) => heard.push(data))
@@ -629,7 +629,7 @@ t.test('a handler can stop the peer, and its last events still reach the others'
   await world.stop()
 })
 
-t.test('keys and events from before start() are sent once the peer has started', async (t) => {
+t.test('keys and events that are written before start() are sent once the peer has started', async (t) => {
   const world = new World()
   const a = world.peer(9_000)
   a.set('early', 1)
@@ -674,7 +674,7 @@ t.test('peers with different cluster names never join each other', async (t) => 
   await world.stop()
 })
 
-t.test('emitValueOnHeartBeat emits heartbeats as values', async (t) => {
+t.test('with emitValueOnHeartBeat, each heartbeat is reported as a change to the __heartbeat__ key', async (t) => {
   const { world, b } = await pair(1, { emitValueOnHeartBeat: true })
   const beats: unknown[] = []
   b.know('__heartbeat__', (_peer, value) => beats.push(value))
@@ -776,7 +776,7 @@ t.test('stop() closes all sockets, so the ports can be reused immediately', asyn
   socket.close()
 })
 
-t.test('a peer rejoins from its snapshot with a higher incarnation', async (t) => {
+t.test('with the snapshot option, a restarted peer rejoins without seeds and has a higher incarnation', async (t) => {
   const snapshot = `${t.testdir()}/peer.json`
   const a = peerOn(t).start()
   await a.ready()
@@ -792,7 +792,7 @@ t.test('a peer rejoins from its snapshot with a higher incarnation', async (t) =
   await again.stop()
 })
 
-t.test('await using stops the peer', async (t) => {
+t.test('a peer declared with "await using" stops when it goes out of scope', async (t) => {
   let peer: Telepathine
   {
     await using inner = new Telepathine(0).start()

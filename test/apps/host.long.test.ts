@@ -218,7 +218,7 @@ t.test('keeps the old version running if the new one fails to start', async (t) 
   t.match(await ask(a.peer, '/apps/zoo/echo', { method: 'POST', json: 0 }), { status: 200, json: { tag: '1' } })
 })
 
-t.test('a deployed app survives a restart, and two versions are kept', async (t) => {
+t.test('deployed code survives a host restart, and only the last two versions are kept', async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const hashes: string[] = []
@@ -239,7 +239,7 @@ t.test('a deployed app survives a restart, and two versions are kept', async (t)
   t.ok(existsSync(join(data, 'manifests/zoo/3.json')))
 })
 
-t.test('broadcasts messages sent outside a task as events', async (t) => {
+t.test('messages that an app sends outside a task are broadcast as events', async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/clock.js': 'setInterval(() => process.send({ tick: 1 }), 5)' })
@@ -317,7 +317,7 @@ t.test('a host that is shutting down rejects new tasks and waits for running one
   t.notOk(isAlive(json as number))
 })
 
-t.test('fails running tasks after the grace period, which a later stop() can shorten', async (t) => {
+t.test('running tasks fail when the grace period expires, and a second stop() can shorten that period', async (t) => {
   for (const [options, ...graces] of [
     [{ grace: 1 }, undefined],
     [{}, 1],
@@ -403,7 +403,7 @@ t.test('the newer desired state wins, even if the older one arrives last', async
   t.match(a.host.app('zoo/echo'), { want: { order, run: true }, peers: { [a.peer.name]: { state: 'running' } } })
 })
 
-t.test('fails an app that exceeds maxApps, and starts it once another app has stopped', async (t) => {
+t.test('an app fails to start if maxApps is reached, but can be started after another app has stopped', async (t) => {
   const a = await hosted(t, { maxApps: 1 })
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'apps/zoo/other.js': echo('other') })
   await settled([a], 'zoo/echo', a.host.run('zoo/echo'), ({ state }) => state === 'running')
@@ -415,7 +415,7 @@ t.test('fails an app that exceeds maxApps, and starts it once another app has st
   await settled([a], 'zoo/other', a.host.run('zoo/other'), ({ state }) => state === 'running')
 })
 
-t.test('removes files that no version needs', async (t) => {
+t.test('deletes the files of old versions unless they are running or needed for a rollback', async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const trees = async () => (await readdir(join(a.folder, 'data/trees'))).length - 1
@@ -438,7 +438,7 @@ t.test('removes files that no version needs', async (t) => {
   t.equal((await readdir(join(a.folder, 'data/archives'))).length, 2)
 })
 
-t.test('publishes each state change and counts failures in the metrics', async (t) => {
+t.test("publishes an app's state changes as diagnostics, and counts its failures in the metrics", async (t) => {
   const a = await hosted(t)
   const told: string[] = []
   t.teardown(
@@ -460,7 +460,7 @@ t.test('publishes each state change and counts failures in the metrics', async (
   t.notMatch((await ask(a.peer, '/metrics')).text, 'telepathine_apps')
 })
 
-t.test("calls go to a ready peer, and wait if they target an app that isn't listening yet", async (t) => {
+t.test("calls skip a peer whose app isn't listening yet, or wait for it if they target that peer", async (t) => {
   const program = `let running = 0
     setInterval(() => {}, 1000)
     process.on('SIGUSR2', () => process.on('message', () => {

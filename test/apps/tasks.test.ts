@@ -15,7 +15,7 @@ function tasksOf(idleMs = 0) {
   return { tasks, cancelled, given, add }
 }
 
-t.test('the first response completes its task', async (t) => {
+t.test('a task resolves to its first response, and later responses are ignored', async (t) => {
   const { tasks, given, add } = tasksOf()
   const [a, b] = [add(), add()]
   t.strictSame(given, [1, 2])
@@ -39,7 +39,7 @@ t.test('a stream receives every chunk and resolves to the value passed to end()'
   t.strictSame(chunks, [0, 1, 2])
 })
 
-t.test('the idle timeout ends a stream only after its first chunk', async (t) => {
+t.test('the idle timeout applies to a stream only after its first chunk', async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const [spoke, silent] = [add({ streams: true }), add({ streams: true })]
   tasks.handleResponse(1, 'x')
@@ -50,7 +50,7 @@ t.test('the idle timeout ends a stream only after its first chunk', async (t) =>
   await t.rejects(silent, { message: 'lost' })
 })
 
-t.test('a caller that aborts or reads too slowly cancels its task', async (t) => {
+t.test('a task is cancelled if its caller aborts or fails to accept a chunk', async (t) => {
   const { tasks, cancelled, given, add } = tasksOf()
   const gone = new AbortController()
   const task = add({ signal: gone.signal })
@@ -88,7 +88,7 @@ t.test('done() supports a timeout longer than 25 days', async (t) => {
   t.equal(await durationOf(() => tasks.waitUntilEmpty(2 ** 33)), 2 ** 33)
 })
 
-t.test('a stream fails if a chunk is rejected, even if it ends in the same tick', async (t) => {
+t.test('a stream fails if the caller rejects a chunk, even if the stream ends in the same tick', async (t) => {
   const { tasks, add } = tasksOf()
   const chunks: unknown[] = []
   const emit = async (chunk: unknown): Promise<void> => {
@@ -102,7 +102,7 @@ t.test('a stream fails if a chunk is rejected, even if it ends in the same tick'
   t.strictSame(chunks, [1])
 })
 
-t.test("a stream doesn't time out if a message was waiting while the peer was stalled", async (t) => {
+t.test("a stream's idle timeout ignores a stall of the peer if the app sent a message during the stall", async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const task = add({ streams: true })
   // The timer below simulates an incoming message, which is read after the idle timer has fired.

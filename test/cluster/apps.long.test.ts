@@ -66,7 +66,7 @@ async function peerIn(t: Test, folder: string, port: number, ...seeds: number[])
   return new Command(t, folder, ['peer', `:${port}`, ...addresses, ...options])
 }
 
-t.test('deploys, calls and stops an app on a cluster of three peers and a late joiner', async (t) => {
+t.test('the CLI deploys, calls and stops an app on three peers and a fourth that joins later', async (t) => {
   const top_ = await tempFolder(t)
   const at = (folder: string) => join(top_, folder)
   const keys = deployKeys()
@@ -148,7 +148,7 @@ t.test('deploys, calls and stops an app on a cluster of three peers and a late j
   t.strictSame(await Promise.all([...peers, newcomer].map((peer) => peer.ended)), [0, 0, 0, 0])
 })
 
-t.test("a killed worker's tasks fail unless idempotent, and a worker exits when its peer is killed", async (t) => {
+t.test('killing an app process fails its non-idempotent tasks, and killing its peer makes it exit', async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, {
     'public.pem': deployKeys().publicKey,
@@ -223,7 +223,7 @@ t.test('a large app can be deployed, updated and rolled back, and a bad signatur
   t.match({ code: await sent.ended, stdout: sent.stdout }, { code: 0, stdout: '1\n' }, 'more than is sent unasked')
 })
 
-t.test('the tail app streams the lines of a growing log file over HTTP', async (t) => {
+t.test('the tail example app streams the lines of a growing log file over HTTP', async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, { 'public.pem': deployKeys().publicKey })
   await cp(join(projectRoot, 'simulation/apps/tail'), join(top_, 'one/apps/tail'), { recursive: true })

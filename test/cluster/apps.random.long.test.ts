@@ -88,7 +88,7 @@ const entries = (): Entry[] => {
     .map((line) => JSON.parse(line) as Entry)
 }
 
-t.test(`every task gets the correct response or is reported as lost (seed ${seed})`, async (t) => {
+t.test(`despite random faults, every task gets the right response or is reported as lost (seed ${seed})`, async (t) => {
   const random = seededRandom(seed)
   const main = join(await buildCurrentPackage(t), 'dist/lib/cli/main.js')
   const keys = deployKeys()

@@ -48,26 +48,22 @@ async function allConverse(...peers: Telepathine[]): Promise<void> {
   await until(() => peers.every((reader) => peers.every(({ name }) => reader.getRemote(name, 'fresh') === value)))
 }
 
-t.test(
-  'peers older than their new certificates stay connected through each step of a CA rotation',
-  options,
-  async (t) => {
-    const { old, trusting, switched, next } = rotation()
-    const a = await start(t, old, undefined, 30)
-    const b = await start(t, old, a, 2)
-    a.set('kept', 1)
-    for (const tls of [trusting, switched, next]) {
-      for (const peer of [a, b]) {
-        peer.rekey(tls)
-        await allConverse(a, b)
-      }
+t.test('long-running peers stay connected through each step of a CA rotation', options, async (t) => {
+  const { old, trusting, switched, next } = rotation()
+  const a = await start(t, old, undefined, 30)
+  const b = await start(t, old, a, 2)
+  a.set('kept', 1)
+  for (const tls of [trusting, switched, next]) {
+    for (const peer of [a, b]) {
+      peer.rekey(tls)
+      await allConverse(a, b)
     }
-    t.strictSame([b.livePeers(), b.getRemote(a.name, 'kept')], [[a.name], 1])
-  },
-)
+  }
+  t.strictSame([b.livePeers(), b.getRemote(a.name, 'kept')], [[a.name], 1])
+})
 
 for (const { version, commit } of mixedClusterReleases) {
-  t.test(`a ${version} peer accepts a long-running peer that has switched to a new CA`, options, async (t) => {
+  t.test(`a peer on release ${version} accepts a long-running peer that switched to a new CA`, options, async (t) => {
     const released = (await import(`${await releasedPackage(commit)}/dist/lib/index.js`)) as {
       Telepathine: typeof Telepathine
     }
@@ -80,7 +76,7 @@ for (const { version, commit } of mixedClusterReleases) {
   })
 }
 
-t.test('a peer that trusts only the new CA can join peers that still trust both', options, async (t) => {
+t.test('a peer that trusts only the new CA can join peers that still trust both CAs', options, async (t) => {
   const { trusting, switched, next } = rotation()
   const seed = await start(t, trusting, undefined, 30)
   seed.set('kept', 1)
@@ -91,7 +87,7 @@ t.test('a peer that trusts only the new CA can join peers that still trust both'
 })
 
 for (const fate of ['has left', 'is cut off', 'still reaches the seed'] as const) {
-  t.test(`a joining peer finishes its sync without the log of an untrusted peer that ${fate}`, options, async (t) => {
+  t.test(`a peer finishes its initial sync without the log of an untrusted peer that ${fate}`, options, async (t) => {
     const { trusting, switched, next } = rotation()
     const seed = await start(t, trusting)
     const excluded = await start(t, trusting, seed)
@@ -109,7 +105,7 @@ for (const fate of ['has left', 'is cut off', 'still reaches the seed'] as const
   })
 }
 
-t.test('a renewed or invalid certificate does not start a new incarnation', options, async (t) => {
+t.test('rekey() does not start a new incarnation for a renewed or invalid certificate', options, async (t) => {
   const [first, second] = [authority('first'), authority('second')]
   const ca = first.cert + second.cert
   const tls = { ...certificate(first, [-50, 50]), ca }

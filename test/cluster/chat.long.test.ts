@@ -57,7 +57,7 @@ async function write(page: Page, text: string): Promise<void> {
   await page.press('input', 'Enter')
 }
 
-t.test('without the adapter, two chat processes do not share messages', async (t) => {
+t.test('without the Socket.IO adapter, two chat processes do not share messages', async (t) => {
   const [one, other] = await openChats(t, chat)
   await write(one, 'hello')
   await one.waitForSelector('li')
@@ -67,7 +67,7 @@ t.test('without the adapter, two chat processes do not share messages', async (t
   t.strictSame(await other.locator('li').allTextContents(), ['is anyone here?'])
 })
 
-t.test('changing five lines lets browsers see the messages from both processes', async (t) => {
+t.test("adding the Socket.IO adapter takes five lines and lets browsers see both processes' messages", async (t) => {
   const lines = Object.entries(moved).flatMap(([before, after]) => {
     return after === '' ? [before] : after.split('\n').filter((line) => line !== before)
   })

@@ -94,14 +94,12 @@ async function deploy(t: Test, url: string): Promise<void> {
   await Promise.all(fresh.map(stop))
 }
 
-t.test('a login, a draft and a rate limit survive a deploy with a file queue', (t) => deploy(t, ''))
-
-t.test(
-  'a login, a draft and a rate limit survive a deploy with only a PostgreSQL URL',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const server = await postgres()
-    t.teardown(() => server.remove())
-    await deploy(t, server.url)
-  },
+t.test('a login session, a draft note and a rate limit survive a rolling deploy with a file queue', (t) =>
+  deploy(t, ''),
 )
+
+t.test('a session, a draft and a rate limit survive a rolling deploy', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  await deploy(t, server.url)
+})

@@ -58,7 +58,7 @@ async function messagesOn(page: Page, count: number): Promise<string[]> {
 let running = await start()
 const history = ['guest: hello', 'guest: is anyone here?', 'guest: still here', 'guest: so am I']
 
-t.test('a room keeps its history when its host is killed', async (t) => {
+t.test('a chat room keeps its history when the process that hosts it is killed', async (t) => {
   const pages = await Promise.all(ports.map((port) => enter(port)))
   for (const [i, text] of ['hello', 'is anyone here?'].entries()) {
     await write(pages[i]!, text)
@@ -89,7 +89,7 @@ t.test('HTML in room names, user names and messages is rendered as text', async 
   await page.close()
 })
 
-t.test('a server rejects malformed messages and stores a duplicate only once', async (t) => {
+t.test('a chat server rejects malformed messages and stores a resent message only once', async (t) => {
   const socket = io(`http://127.0.0.1:${first}`, { auth: { room: 'rules' } })
   t.teardown(() => socket.close())
   const heard: string[] = []
@@ -105,7 +105,7 @@ t.test('a server rejects malformed messages and stores a duplicate only once', a
   t.strictSame(heard, ['once', 'last'])
 })
 
-t.test('history survives a restart of all servers, and an incomplete request does not block shutdown', async (t) => {
+t.test('chat history survives a restart of all servers, even with an incomplete HTTP request pending', async (t) => {
   const unfinished = RawClient.ask(t, `http://127.0.0.1:${first}/`, 'GET /')
   await unfinished.status()
   unfinished.socket.write('GET / HTTP/1.1\r\n')

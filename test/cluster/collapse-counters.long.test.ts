@@ -14,7 +14,7 @@ async function collapse(t: Test, ...args: string[]) {
   return { exitCode: await script.ended, stdout: script.stdout, stderr: script.stderr }
 }
 
-t.test('restarts trigger a size warning well before the limit, and collapsing the counters clears it', async (t) => {
+t.test('repeated restarts trigger a counter size warning before the limit, and the script clears it', async (t) => {
   const disks = new Disks(t)
   const run = (act: (peer: Telepathine) => unknown) => disks.run(act, 'a', { maxSharedBytes: 1 << 16 })
   let runs = 0
@@ -38,7 +38,7 @@ t.test('restarts trigger a size warning well before the limit, and collapsing th
   t.strictSame(await read(), { c: runs })
 })
 
-t.test('copies data that needs raised limits, and keeps the cluster name by default', async (t) => {
+t.test('the script copies keys and values above the default size limits, and keeps the cluster name', async (t) => {
   const disks = new Disks(t)
   const options = { cluster: 'shop', maxKeyBytes: 16 << 10, maxValueBytes: 32 << 20 }
   const [key, length] = ['k'.repeat(16_000), 20 << 20]
@@ -47,7 +47,7 @@ t.test('copies data that needs raised limits, and keeps the cluster name by defa
   t.equal(String((await disks.run(undefined, 'new', options))[key]).length, length)
 })
 
-t.test('reports invalid arguments without creating the target directory', async (t) => {
+t.test('the script reports invalid arguments without creating the target directory', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add(), 'a', { cluster: 'shop' })
   mkdirSync(disks.path('empty'))

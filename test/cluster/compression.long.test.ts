@@ -14,7 +14,7 @@ const text = logText(1 << 20)
 
 // Always include the first release, because it is the only one that rejects a hello message with additional bytes.
 for (const release of new Set([firstRelease, ...mixedClusterReleases])) {
-  t.test(`current peers use compression with each other, but not with ${release.version}`, async (t) => {
+  t.test(`current peers use compression with each other, but not with release ${release.version}`, async (t) => {
     const entry = pathToFileURL(join(await releasedPackage(release.commit), 'dist/lib/index.js'))
     const earlier = (await import(entry.href)) as typeof present
     const peers: present.Telepathine[] = []

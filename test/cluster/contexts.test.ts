@@ -52,7 +52,7 @@ function started(t: Test, ...seeds: string[]): Promise<Telepathine> {
   return tenant.run('starter', () => peer.start().joined())
 }
 
-t.test('listeners do not inherit the context of the request that started the peer or wrote first', async (t) => {
+t.test('listeners do not inherit the async context of the request that started the peer or made a write', async (t) => {
   const seen = new Sightings()
   const a = await started(t)
   for (const event of ['peer:new', 'peer:start', 'peer:stop', 'set', 'key:expired']) a.on(event, seen.of(event))
@@ -79,58 +79,52 @@ t.test('listeners do not inherit the context of the request that started the pee
 })
 
 for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }]) {
-  t.test(
-    `frame handlers do not inherit the connecting request's context ${'network' in options ? 'with' : 'without'} a key`,
-    async (t) => {
-      const seen = new Sightings()
-      const [a, b] = [new Telepathine(0, [], options), new Telepathine(0, [], options)]
-      for (const [name, peer] of Object.entries({ a, b })) {
-        t.teardown(() => peer.stop())
-        await tenant.run('starter', () => peer.start().joined())
-        getPeerPort(peer).frame = seen.of(`frame at ${name}`)
-      }
-      tenant.run('dialler', () => b.addPeer(a.name))
-      await until(() => a.livePeers().length + b.livePeers().length === 2)
-      getPeerPort(a).send(b.name, [Uint8Array.of(0xff)])
-      getPeerPort(b).send(a.name, [Uint8Array.of(0xff)])
-      await seen.check(t)
-    },
-  )
+  t.test(`frame handlers inherit no async context ${'network' in options ? 'with' : 'without'} a key`, async (t) => {
+    const seen = new Sightings()
+    const [a, b] = [new Telepathine(0, [], options), new Telepathine(0, [], options)]
+    for (const [name, peer] of Object.entries({ a, b })) {
+      t.teardown(() => peer.stop())
+      await tenant.run('starter', () => peer.start().joined())
+      getPeerPort(peer).frame = seen.of(`frame at ${name}`)
+    }
+    tenant.run('dialler', () => b.addPeer(a.name))
+    await until(() => a.livePeers().length + b.livePeers().length === 2)
+    getPeerPort(a).send(b.name, [Uint8Array.of(0xff)])
+    getPeerPort(b).send(a.name, [Uint8Array.of(0xff)])
+    await seen.check(t)
+  })
 }
 
 for (const engine of ['memory', 'file']) {
-  t.test(
-    `${engine}: jobs, schedules, leaders and aborts inherit no context, but a lock keeps its caller's`,
-    async (t) => {
-      const seen = new Sightings()
-      const url = engine === 'file' ? `file:${await folder(t)}` : 'memory:'
-      const queue = await tenant.run('opener', () => openQueue(url))
-      const work = new Dispatcher(await started(t), { queue })
-      let waiting = 0
-      const wait = (name: string, signal: AbortSignal) => (waiting++, seen.aborted(`abort of ${name}`, signal))
-      tenant.run('server', () => {
-        for (const name of ['job', 'scheduled']) work.serve(name, seen.of(name), { durable: true, concurrency: 1 })
-        work.serve('endless', (_, { signal }) => wait('job', signal), { durable: true })
-      })
-      const names = ['red', 'blue']
-      await Promise.all(names.map((name) => tenant.run(name, () => work.enqueue('job', 1))))
-      await tenant.run('planner', () => work.schedule('scheduled', 1_000))
-      const locked = names.map((name) => tenant.run(name, () => queue.lock('l', () => tenant.getStore())))
-      t.strictSame(await Promise.all(locked), names)
-      await seen.check(t)
-      tenant.run('candidate', () => work.lead('leader', ({ signal }) => (seen.of('leader')(), wait('leader', signal))))
-      const token = await work.enqueue('endless', 1)
-      const held = queue.lock('l', ({ signal }) => wait('lock', signal))
-      await until(() => waiting === 3)
-      await tenant.run('canceller', () => work.cancel(token))
-      await tenant.run('closer', () => queue.close())
-      await held
-      await seen.check(t)
-    },
-  )
+  t.test(`${engine} queue: lock() callbacks inherit the caller's async context, but jobs do not`, async (t) => {
+    const seen = new Sightings()
+    const url = engine === 'file' ? `file:${await folder(t)}` : 'memory:'
+    const queue = await tenant.run('opener', () => openQueue(url))
+    const work = new Dispatcher(await started(t), { queue })
+    let waiting = 0
+    const wait = (name: string, signal: AbortSignal) => (waiting++, seen.aborted(`abort of ${name}`, signal))
+    tenant.run('server', () => {
+      for (const name of ['job', 'scheduled']) work.serve(name, seen.of(name), { durable: true, concurrency: 1 })
+      work.serve('endless', (_, { signal }) => wait('job', signal), { durable: true })
+    })
+    const names = ['red', 'blue']
+    await Promise.all(names.map((name) => tenant.run(name, () => work.enqueue('job', 1))))
+    await tenant.run('planner', () => work.schedule('scheduled', 1_000))
+    const locked = names.map((name) => tenant.run(name, () => queue.lock('l', () => tenant.getStore())))
+    t.strictSame(await Promise.all(locked), names)
+    await seen.check(t)
+    tenant.run('candidate', () => work.lead('leader', ({ signal }) => (seen.of('leader')(), wait('leader', signal))))
+    const token = await work.enqueue('endless', 1)
+    const held = queue.lock('l', ({ signal }) => wait('lock', signal))
+    await until(() => waiting === 3)
+    await tenant.run('canceller', () => work.cancel(token))
+    await tenant.run('closer', () => queue.close())
+    await held
+    await seen.check(t)
+  })
 }
 
-t.test('an entity does not inherit context from its callers or from earlier calls', async (t) => {
+t.test('an entity does not inherit async context from its callers or from earlier calls', async (t) => {
   const seen = new Sightings()
   const [method, open] = [seen.of('method'), seen.of('open')]
   const cart = defineEntity('cart', {
@@ -147,7 +141,7 @@ t.test('an entity does not inherit context from its callers or from earlier call
   await seen.check(t)
 })
 
-t.test("shared timers and start callbacks inherit no context, but peer.after() keeps its caller's", async (t) => {
+t.test("peer.after() keeps its caller's async context, but internal timers and start() callbacks do not", async (t) => {
   const seen = new Sightings()
   const peer = new Telepathine(0)
   t.teardown(() => peer.stop())
@@ -161,7 +155,7 @@ t.test("shared timers and start callbacks inherit no context, but peer.after() k
   await seen.check(t)
 })
 
-t.test('file listeners do not inherit the context of the request that started sharing', async (t) => {
+t.test('file sharing listeners do not inherit the async context of the request that started the sharing', async (t) => {
   const seen = new Sightings()
   const a = await started(t)
   const b = await started(t, a.name)
@@ -175,7 +169,7 @@ t.test('file listeners do not inherit the context of the request that started sh
   for (const share of shares) await share.close()
 })
 
-t.test('netcluster listeners do not inherit the context of the request that connected or sent', async (t) => {
+t.test('netcluster listeners do not inherit the async context of the request that connected or emitted', async (t) => {
   const seen = new Sightings()
   const server = await tenant.run('starter', () => serve(t, { A: {} }))
   const [red, blue] = await Promise.all(['red', 'blue'].map((name) => tenant.run(name, () => on(t, server, 'A'))))
@@ -188,7 +182,7 @@ t.test('netcluster listeners do not inherit the context of the request that conn
   await seen.check(t)
 })
 
-t.test('Socket.IO listeners and acknowledgments do not inherit the context of a request', async (t) => {
+t.test('Socket.IO listeners and acknowledgments do not inherit the async context of a request', async (t) => {
   const seen = new Sightings()
   const [a, b] = (await tenant.run('starter', () => cluster(t, 2))) as [Member, Member]
   const asked = seen.of('serverSideEmit')
@@ -203,7 +197,7 @@ t.test('Socket.IO listeners and acknowledgments do not inherit the context of a 
   await seen.check(t)
 })
 
-t.test('app listeners do not inherit the context of the request that started the host or the app', async (t) => {
+t.test('AppHost listeners do not inherit the async context of the request that started the host or app', async (t) => {
   const seen = new Sightings()
   const { host, folder } = await tenant.run('starter', () => hosted(t))
   await writeFiles(folder, { 'apps/zoo/loud.js': `console.log('here'); process.on('message', () => undefined)` })

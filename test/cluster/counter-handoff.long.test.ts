@@ -28,11 +28,11 @@ const program = await bundle(join(import.meta.dirname, 'fixtures/counting-peer.t
 for (const release of mixedClusterReleases) {
   const restarts = release === releases.at(-1) ? 30 : 9
 
-  t.test(`with counterHandoff, ${restarts} restarts alongside ${release.version} add no shares`, async (t) => {
+  t.test(`with counterHandoff and a ${release.version} peer, ${restarts} restarts add no counter shares`, async (t) => {
     await restartUnderTraffic(t, release, { counterHandoff: true, restarts, sharesPerRestart: 0 })
   })
 
-  t.test(`without counterHandoff, each restart alongside ${release.version} adds a share per counter`, async (t) => {
+  t.test(`without counterHandoff, each restart adds a share per counter with a ${release.version} peer`, async (t) => {
     await restartUnderTraffic(t, release, { counterHandoff: false, restarts: 3, sharesPerRestart: counterCount })
   })
 }

@@ -78,7 +78,7 @@ const deploys: Record<string, [deploy: (deployment: Deployment) => Promise<void>
 }
 
 for (const [title, [deploy, peakPods]] of Object.entries(deploys)) {
-  t.test(`${title} keeps the total exact, with one share per concurrent pod`, async (t) => {
+  t.test(`${title} keeps the counter total exact, with no more shares than the peak number of peers`, async (t) => {
     const deployment = new Deployment(await start(4))
     await deployment.serve([...deployment.sim.peers])
     for (let day = 0; day < 4; day++) await deploy(deployment)
@@ -89,7 +89,7 @@ for (const [title, [deploy, peakPods]] of Object.entries(deploys)) {
   })
 }
 
-long('a rolling deploy adds no shares at a round-trip time of 400 ms', async (t) => {
+long('a rolling deploy adds no counter shares at a round-trip time of 400 ms', async (t) => {
   const deployment = new Deployment(await start(4))
   const { sim } = deployment
   sim.network.set({ latencyMs: [190, 210] })
@@ -102,7 +102,7 @@ long('a rolling deploy adds no shares at a round-trip time of 400 ms', async (t)
   t.equal(sharesOf(sim.peers[3]!), 5 * 4)
 })
 
-t.test('without counterHandoff, each replaced process leaves a share behind', async (t) => {
+t.test('without counterHandoff, each replaced process leaves a counter share behind', async (t) => {
   const deployment = new Deployment(await start(4, 1, { counterHandoff: undefined }))
   await deployment.serve([...deployment.sim.peers])
   await deploys['a rolling deploy']![0](deployment)
@@ -110,7 +110,7 @@ t.test('without counterHandoff, each replaced process leaves a share behind', as
   t.equal(sharesOf(deployment.pods[0]!), 5 * 8)
 })
 
-t.test('a peer restarted in place reuses one writer ID for increments made before it rejoins', async (t) => {
+t.test('a peer that repeatedly restarts in place reuses one share for increments made before it rejoins', async (t) => {
   const sim = await start(2)
   const pod = sim.peers[1]!
   pod.counter('views').add()
@@ -123,7 +123,7 @@ t.test('a peer restarted in place reuses one writer ID for increments made befor
   t.strictSame([totalOf(pod), sharesOf(pod)], [11, 2])
 })
 
-t.test('an increment between start() and the end of the previous shutdown is counted', async (t) => {
+t.test('an increment is counted if it is made after start() while the previous shutdown is finishing', async (t) => {
   const sim = await start(2)
   const [heir, pod] = sim.peers as [Telepathine, Telepathine]
   pod.counter('views').add(100)
@@ -147,7 +147,7 @@ t.test('an increment between start() and the end of the previous shutdown is cou
   t.strictSame([...sim.peers.map(totalOf), sharesOf(heir)], [111, 111, 2])
 })
 
-long("a peer on a low-bandwidth link doesn't take over shares whose latest values it lacks", async (t) => {
+long('a peer on a low-bandwidth link takes over counter shares only once it has their latest values', async (t) => {
   for (let seed = 1; seed <= 10; seed++) {
     const sim = await start(2, seed)
     const [heir, leaver] = sim.peers as [Telepathine, Telepathine]
@@ -165,7 +165,7 @@ long("a peer on a low-bandwidth link doesn't take over shares whose latest value
   }
 })
 
-t.test('a counter that was deleted while a pod was down stays deleted, even after an early increment', async (t) => {
+t.test('a counter deleted while a peer was down does not regain its value when that peer increments it', async (t) => {
   const sim = await start(2, 1, { persistShared: 'data' })
   sim.peers[1]!.counter('views').add(1_000)
   await sim.peers[1]!.stop()
@@ -177,7 +177,7 @@ t.test('a counter that was deleted while a pod was down stays deleted, even afte
   t.strictSame(sim.peers.map(totalOf), [2, 2])
 })
 
-t.test("clients that increment and stop before joining don't add shares to other counters", async (t) => {
+t.test('short-lived clients that increment one counter and stop before joining add no shares to others', async (t) => {
   const sim = await start(3)
   const viewAll = (pod: Telepathine) => names(10).map((name) => pod.counter(name).add())
   sim.peers.forEach(viewAll)
@@ -212,7 +212,7 @@ t.test('an increment to an inherited share survives an earlier deletion by a pee
   t.strictSame([...sim.peers.map(totalOf), sharesOf(sim.peers[0]!)], [1, 1, 1])
 })
 
-t.test('a share that survives a concurrent deletion includes what earlier processes added', async (t) => {
+t.test('a share that survives a concurrent deletion keeps the amounts that earlier processes added', async (t) => {
   const sim = await start(2)
   sim.peers[1]!.counter('views').add(100)
   await sim.peers[1]!.stop()
@@ -227,7 +227,7 @@ t.test('a share that survives a concurrent deletion includes what earlier proces
   t.strictSame(sim.peers.map(totalOf), [101, 101])
 })
 
-t.test('subtracting the value resets a busy counter without losing or repeating an increment', async (t) => {
+t.test("subtracting a busy counter's value resets it without losing or double-counting an increment", async (t) => {
   const deployment = new Deployment(await start(4))
   const { sim } = deployment
   await deployment.serve([...sim.peers])

@@ -82,7 +82,7 @@ const done = ['stored a A w1', 'begin a w1 w1.1', 'done a w1.1']
 const check = (audit: Audit): Promise<void> => audit.check()
 const drain = (audit: Audit): Promise<void> => audit.drain(() => true)
 
-t.test('the audit reports no violations for a correct run', async (t) => {
+t.test("the chaos test's audit reports no violations for a correct run", async (t) => {
   t.strictSame(await found(t, {}, done, check), [])
   t.strictSame(await found(t, {}, done, drain), [])
   t.strictSame(await found(t, {}, done, (audit) => audit.useAgain(order, false)), [])
@@ -90,7 +90,7 @@ t.test('the audit reports no violations for a correct run', async (t) => {
   for (const why of ['threw a w1.1', 'left w1', 'down']) t.strictSame(await found(t, {}, again(why), drain), [], why)
 })
 
-t.test('the audit detects each kind of violation', async (t) => {
+t.test("the chaos test's audit detects each kind of delivery guarantee violation", async (t) => {
   const waiting = { name: 'chaos', waiting: 1, running: 0, delayed: 0 }
   const late = new CallError('ERR_TIMEOUT', 'no outcome')
   const faults: [string, Parameters<typeof found>[1], readonly string[], Parameters<typeof found>[3]][] = [
@@ -115,7 +115,7 @@ t.test('the audit detects each kind of violation', async (t) => {
   }
 })
 
-t.test('an unexpected worker exit is a violation, but a deliberate kill is not', async (t) => {
+t.test('the chaos test reports an unexpected worker exit as a violation, but not a deliberate kill', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-history-'))
   const history = new History(join(folder, 'log'), 1_000)
   history.write('left', 'w1')

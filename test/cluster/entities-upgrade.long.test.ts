@@ -62,16 +62,14 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
   await addAll(back)
 }
 
-t.test('state and keepOpen entities survive an upgrade from 1.2.0 and a rollback, without a queue', (t) =>
+t.test('entity state and keepOpen() survive an upgrade from release 1.2.0 and a rollback, without a queue', (t) =>
   upgradeAndReturn(t),
 )
 
-t.test(
-  'state and keepOpen entities survive an upgrade from 1.2.0 and a rollback, on PostgreSQL',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const server = await postgres()
-    t.teardown(() => server.remove())
-    await t.test('hosts of both versions work alongside each other', (t) => upgradeAndReturn(t, server.url))
-  },
-)
+t.test('entity state survives an upgrade from 1.2.0 and a rollback', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  await t.test('entity hosts on release 1.2.0 and the current version work together in one cluster', (t) =>
+    upgradeAndReturn(t, server.url),
+  )
+})

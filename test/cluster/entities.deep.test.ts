@@ -8,7 +8,9 @@ t.jobs = 2
 
 for (const engine of ['folder', 'PostgreSQL'] as const) {
   const options = { skip: engine === 'PostgreSQL' && (noPostgres ?? false), timeout: 900_000 }
-  t.test(`${engine}: eight hosts lose no acknowledged write through a deploy, a join and crashes`, options, (t) =>
-    replaceJoinAndKill(t, { engine, size: 8, calls: 60, kills: 4, probes: 4_000 }),
+  t.test(
+    `${engine}: eight entity hosts lose no acknowledged writes during a deploy, a scale-up and crashes`,
+    options,
+    (t) => replaceJoinAndKill(t, { engine, size: 8, calls: 60, kills: 4, probes: 4_000 }),
   )
 }

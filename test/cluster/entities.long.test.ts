@@ -9,7 +9,9 @@ t.jobs = 2
 
 for (const engine of ['folder', 'PostgreSQL'] as const) {
   const options = { skip: engine === 'PostgreSQL' && (noPostgres ?? false), timeout: 300_000 }
-  t.test(`${engine}: two hosts lose no acknowledged write through a deploy, a join and crashes`, options, (t) =>
-    replaceJoinAndKill(t, { engine, size: 2, calls: 40, kills: 1, probes: 500 }),
+  t.test(
+    `${engine}: two entity hosts lose no acknowledged writes during a deploy, a scale-up and crashes`,
+    options,
+    (t) => replaceJoinAndKill(t, { engine, size: 2, calls: 40, kills: 1, probes: 500 }),
   )
 }

@@ -24,7 +24,7 @@ const programs = ['durable', 'machines', 'persistence', 'postgres', 'service', '
 )
 
 for (const { name, code } of programs) {
-  t.test(`${name} exits cleanly on a SIGTERM during startup`, async (t) => {
+  t.test(`the program at ${name} exits cleanly on a SIGTERM during startup`, async (t) => {
     const env = { PORT: '0', ADDRESS: '127.0.0.1', DATA_DIR: 'data', SESSION_SECRET: 'secret' }
     const secrets = { NETWORK_KEY: 'dev-only-network-key', HTTP_TOKEN: 'dev-only-token' }
     const newcomer = await GuideRunner.create(t, { ...env, ...secrets, DATABASE_URL: 'file:queue' })
@@ -35,7 +35,7 @@ for (const { name, code } of programs) {
   })
 }
 
-t.test('starts.js continues counting after both of its processes have stopped', async (t) => {
+t.test('the starts.js example keeps its count after both of its processes are stopped and restarted', async (t) => {
   const blocks = readPage('docs/persistence.md').blocks
   const newcomer = await GuideRunner.create(t)
   await newcomer.follow(blocks.find(({ code }) => code.startsWith('// starts.js'))!)
@@ -45,7 +45,7 @@ t.test('starts.js continues counting after both of its processes have stopped', 
   await newcomer.follow({ ...terminals, prints: 'Start number 4' })
 })
 
-t.test("the StatefulSet's startup probe waits for both DNS and the port", async (t) => {
+t.test("the guide's Kubernetes startup probe passes only once the pod is in DNS and its port is open", async (t) => {
   const manifest = readPage('docs/machines.md').blocks.find(({ code }) => code.startsWith('# stateful.yaml'))!.code
   const port = await freePorts(1)
   const command = /getent .*?(?='\] }$|$)/m.exec(manifest)![0].replace('9000', String(port))

@@ -106,7 +106,7 @@ t.test('eight IPv6-only processes start concurrently and survive a rolling deplo
   t.strictSame([...processes.values()].map(({ stderr }) => stderr).filter(Boolean), [], 'no process has complained')
 })
 
-t.test('IPv4-only processes wait until the DNS name resolves to one of them', async (t) => {
+t.test("IPv4-only processes wait to start until the seed's DNS name resolves to one of their addresses", async (t) => {
   const cluster = await deployment(t, 2, 4)
   if (cluster === undefined) return
   const probe = join(folder, 'interfaces.mjs')

@@ -43,7 +43,7 @@ function roundsOf(worker: Script, from: number): Round[] {
   return worker.lines.slice(from).map((line) => JSON.parse(line) as Round)
 }
 
-t.test('a worker that can send but not receive is dropped once, and rejoins when its network recovers', async (t) => {
+t.test('a worker that can send but not receive is declared dead once, and rejoins when it recovers', async (t) => {
   const hosts = behindFirewall(t, 4)
   if (hosts === undefined) return
   const start = (host: number): Script => hosts.run(host, keyedCaller, hosts.addressOf(host), nameOf(hosts, 1))

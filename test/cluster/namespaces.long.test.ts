@@ -27,14 +27,14 @@ t.test('peers on separate machines handle network failures', async (t) => {
   const a = start(1, 'silent.example:9000')
   const b = start(2, seed)
 
-  await t.test('discover each other by host name over IPv6', async (t) => {
+  await t.test('peers discover each other by host name over IPv6', async (t) => {
     for (const peer of [a, b]) t.ok(await sees(peer, 1), `they know each other ${peer.stderr}`)
   })
 
   const why = hosts.startFirewall()
   const skip = why !== undefined && `LEFT OUT: this machine has no firewall (nft: ${why})`
 
-  await t.test('replace connections after a firewall loses their state', { skip }, async (t) => {
+  await t.test('peers replace their connections after a firewall loses its connection state', { skip }, async (t) => {
     hosts.block('meta l4proto tcp')
     for (const peer of [a, b]) peer.child.stdin?.write('\n')
     for (const peer of [a, b]) t.ok(await reports(peer, ({ lagSeconds }) => lagSeconds > 1), 'the lag shows it')
@@ -46,7 +46,7 @@ t.test('peers on separate machines handle network failures', async (t) => {
     for (const peer of [a, b]) t.ok(await reports(peer, ({ lagSeconds }) => lagSeconds === 0), 'the lag is over')
   })
 
-  await t.test('report that a seed is unreachable over TCP, and join once it is reachable', { skip }, async (t) => {
+  await t.test('a peer reports that its seed is unreachable over TCP, and joins once it is up', { skip }, async (t) => {
     hosts.block(...hosts.tcpOf(3))
     const c = start(3, seed)
     const isBlocked = ({ ready }: Report): boolean => ready.startsWith('503 ') && ready.includes('TCP does not get')
@@ -55,14 +55,14 @@ t.test('peers on separate machines handle network failures', async (t) => {
     t.ok(await reports(c, ({ live, ready }) => live.length === 2 && ready.startsWith('200 ')), 'it joins')
   })
 
-  await t.test('join despite 20% packet loss', { skip }, async (t) => {
+  await t.test('a peer joins despite 20% packet loss', { skip }, async (t) => {
     hosts.block('numgen random mod 5 == 0')
     const d = start(4, seed)
     for (const peer of [a, b, d]) t.ok(await sees(peer, 3), 'they know each other')
     hosts.block()
   })
 
-  await t.test('detect a disconnected host, and reconnect when its link is restored', async (t) => {
+  await t.test('peers detect a disconnected host, and reconnect when its link is restored', async (t) => {
     const others = (JSON.parse(a.lines.at(-1)!) as Report).live.length
     hosts.plug(2, false)
     t.ok(await sees(b, 0), 'the peer that is cut off is alone')
@@ -71,7 +71,7 @@ t.test('peers on separate machines handle network failures', async (t) => {
     for (const peer of [a, b]) t.ok(await sees(peer, others), 'they know each other again')
   })
 
-  await t.test('can resolve other names while the DNS lookup of a seed hangs', async (t) => {
+  await t.test('a peer can resolve other host names while the DNS lookup of a seed hangs', async (t) => {
     const before = (JSON.parse(a.lines.at(-1)!) as Report).lookups
     t.ok(await reports(a, ({ lookups }) => lookups > before + 1))
   })

@@ -17,26 +17,22 @@ async function pair(t: Test) {
   return { client, server, caller: new Dispatcher(client), worker: new Dispatcher(server) }
 }
 
-t.test(
-  'a call arrives after an earlier write, even if batched with a call made before the write',
-  onLinux,
-  async (t) => {
-    const { client, server, caller, worker } = await pair(t)
-    worker.serve('log', () => {})
-    worker.serve('quote', () => server.map('prices').get('tea'))
-    await Promise.all([caller.waitFor('log'), caller.waitFor('quote')])
-    const quotes: unknown[] = []
-    for (const price of rounds) {
-      const logged = caller.request('log', 'the price changes')
-      client.map('prices').set('tea', price)
-      quotes.push(await caller.request('quote', 0))
-      await logged
-    }
-    t.strictSame(quotes, rounds)
-  },
-)
+t.test('a map write arrives before a later call, even one that is batched with an earlier call', onLinux, async (t) => {
+  const { client, server, caller, worker } = await pair(t)
+  worker.serve('log', () => {})
+  worker.serve('quote', () => server.map('prices').get('tea'))
+  await Promise.all([caller.waitFor('log'), caller.waitFor('quote')])
+  const quotes: unknown[] = []
+  for (const price of rounds) {
+    const logged = caller.request('log', 'the price changes')
+    client.map('prices').set('tea', price)
+    quotes.push(await caller.request('quote', 0))
+    await logged
+  }
+  t.strictSame(quotes, rounds)
+})
 
-t.test("a response arrives after its handler's write, even if batched with earlier responses", onLinux, async (t) => {
+t.test("a handler's map write arrives before its response, even if responses are batched", onLinux, async (t) => {
   const { client, server, caller, worker } = await pair(t)
   worker.serve('page', () => 'a page')
   worker.serve('login', (user: number) => void server.map('sessions').set(`user ${user}`, user))

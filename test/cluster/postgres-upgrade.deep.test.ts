@@ -31,81 +31,75 @@ const cases = Object.entries(olds).flatMap(([version, old]) => [
 ])
 
 for (const { title, old, first } of cases) {
-  t.test(
-    `jobs and locks survive a rolling upgrade and a rollback, starting from ${title}`,
-    { skip: noPostgres ?? false },
-    async (t) => {
-      const server = await postgres()
-      const pool = new pg.Pool({ connectionString: server.url })
-      t.teardown(() => pool.end().then(() => server.remove()))
-      await (await first.openQueue(server.url)).close()
-      const runs = new Map<string, number>()
-      const faults: string[] = []
-      let [rounds, holders, lastToken] = [0, 0, 0]
+  t.test(`jobs and locks survive an upgrade from ${title} and a rollback`, { skip: noPostgres ?? false }, async (t) => {
+    const server = await postgres()
+    const pool = new pg.Pool({ connectionString: server.url })
+    t.teardown(() => pool.end().then(() => server.remove()))
+    await (await first.openQueue(server.url)).close()
+    const runs = new Map<string, number>()
+    const faults: string[] = []
+    let [rounds, holders, lastToken] = [0, 0, 0]
 
-      /** Starts a peer that generates load. Resolves to a function that stops it. */
-      const start = async ({ Telepathine, Dispatcher, openQueue }: Release): Promise<() => Promise<void>> => {
-        const queue = await openQueue(server.url)
-        const peer = new Telepathine(0, () => queue.peers())
-        const work = new Dispatcher(peer, { queue })
-        const run = ({ id, needs = [] }: { id: string; needs?: string[] }): void => {
-          if (needs.some((other) => !runs.has(other))) faults.push(`${id} ran before a predecessor`)
-          runs.set(id, (runs.get(id) ?? 0) + 1)
-        }
-        work.serve('run', run, { durable: true, concurrency: 8 })
-        await peer.start().ready()
-        const round = async (n: number): Promise<void> => {
-          const needs = [0, 1, 2, 3].map((part) => `${n} part ${part}`)
-          const after = await Promise.all(
-            needs.map((id, at) => work.enqueue('run', { id }, { key: id, delay: 5 * at })),
-          )
-          const client = await pool.connect()
-          await client.query('begin')
-          const sum = await work.enqueue('run', { id: `${n} sum`, needs }, { after, client })
-          await client.query('commit').finally(() => client.release())
-          const cancelled = await work.enqueue('run', { id: `${n} cancelled` }, { delay: 600_000 })
-          const doomed = await work.enqueue('run', { id: `${n} doomed` }, { after: [sum, cancelled] })
-          await work.cancel(cancelled)
-          await queue.lock('shared', async ({ token }) => {
-            if (holders++ > 0 || token <= lastToken) faults.push(`the lock had the token ${token} after ${lastToken}`)
-            lastToken = token
-            await pool.query('select').finally(() => holders--)
-          })
-          await work.outcome(sum, { timeout: 60_000 })
-          const code = await work.outcome(doomed, { timeout: 60_000 }).catch((error: { code: string }) => error.code)
-          if (code !== 'ERR_ABORTED') faults.push(`${n} doomed ended with ${String(code)}`)
-        }
-        const stopped = new AbortController()
-        const load = async (): Promise<void> => {
-          while (!stopped.signal.aborted) await round(rounds++).catch((error: unknown) => faults.push(String(error)))
-        }
-        const loads = [load(), load()]
-        return async () => {
-          stopped.abort()
-          await Promise.all(loads)
-          await work.stop()
-          await queue.close()
-          await peer.stop()
-        }
+    /** Starts a peer that generates load. Resolves to a function that stops it. */
+    const start = async ({ Telepathine, Dispatcher, openQueue }: Release): Promise<() => Promise<void>> => {
+      const queue = await openQueue(server.url)
+      const peer = new Telepathine(0, () => queue.peers())
+      const work = new Dispatcher(peer, { queue })
+      const run = ({ id, needs = [] }: { id: string; needs?: string[] }): void => {
+        if (needs.some((other) => !runs.has(other))) faults.push(`${id} ran before a predecessor`)
+        runs.set(id, (runs.get(id) ?? 0) + 1)
       }
-      const someRounds = (): Promise<void> => {
-        const goal = rounds + 30
-        return until(() => rounds >= goal)
+      work.serve('run', run, { durable: true, concurrency: 8 })
+      await peer.start().ready()
+      const round = async (n: number): Promise<void> => {
+        const needs = [0, 1, 2, 3].map((part) => `${n} part ${part}`)
+        const after = await Promise.all(needs.map((id, at) => work.enqueue('run', { id }, { key: id, delay: 5 * at })))
+        const client = await pool.connect()
+        await client.query('begin')
+        const sum = await work.enqueue('run', { id: `${n} sum`, needs }, { after, client })
+        await client.query('commit').finally(() => client.release())
+        const cancelled = await work.enqueue('run', { id: `${n} cancelled` }, { delay: 600_000 })
+        const doomed = await work.enqueue('run', { id: `${n} doomed` }, { after: [sum, cancelled] })
+        await work.cancel(cancelled)
+        await queue.lock('shared', async ({ token }) => {
+          if (holders++ > 0 || token <= lastToken) faults.push(`the lock had the token ${token} after ${lastToken}`)
+          lastToken = token
+          await pool.query('select').finally(() => holders--)
+        })
+        await work.outcome(sum, { timeout: 60_000 })
+        const code = await work.outcome(doomed, { timeout: 60_000 }).catch((error: { code: string }) => error.code)
+        if (code !== 'ERR_ABORTED') faults.push(`${n} doomed ended with ${String(code)}`)
       }
+      const stopped = new AbortController()
+      const load = async (): Promise<void> => {
+        while (!stopped.signal.aborted) await round(rounds++).catch((error: unknown) => faults.push(String(error)))
+      }
+      const loads = [load(), load()]
+      return async () => {
+        stopped.abort()
+        await Promise.all(loads)
+        await work.stop()
+        await queue.close()
+        await peer.stop()
+      }
+    }
+    const someRounds = (): Promise<void> => {
+      const goal = rounds + 30
+      return until(() => rounds >= goal)
+    }
 
-      const stops = await Promise.all([old, old, old, old].map(start))
-      for (const release of [present, old]) {
-        for (const [at, stop] of stops.entries()) {
-          await someRounds()
-          await stop()
-          stops[at] = await start(release)
-        }
+    const stops = await Promise.all([old, old, old, old].map(start))
+    for (const release of [present, old]) {
+      for (const [at, stop] of stops.entries()) {
+        await someRounds()
+        await stop()
+        stops[at] = await start(release)
       }
-      await someRounds()
-      await Promise.all(stops.map((stop) => stop()))
-      t.strictSame(faults, [])
-      t.strictSame([runs.size, new Set(runs.values())], [5 * rounds, new Set([1])], `${rounds} rounds`)
-      t.strictSame(await sql(server.url, `select token from telepathine.jobs where outcome is null`), [])
-    },
-  )
+    }
+    await someRounds()
+    await Promise.all(stops.map((stop) => stop()))
+    t.strictSame(faults, [])
+    t.strictSame([runs.size, new Set(runs.values())], [5 * rounds, new Set([1])], `${rounds} rounds`)
+    t.strictSame(await sql(server.url, `select token from telepathine.jobs where outcome is null`), [])
+  })
 }

@@ -63,7 +63,7 @@ async function rowsIn(url: string): Promise<number> {
   return Number(row?.rows)
 }
 
-t.test('deletes all rows of finished work after the keep period', options, async (t) => {
+t.test('all rows for finished jobs and locks are deleted after the retention period', options, async (t) => {
   const server = await postgres()
   const queue = await openQueue(server.url, { keep: 1_000 })
   const peer = await new Telepathine(0).start().ready()

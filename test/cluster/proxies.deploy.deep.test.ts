@@ -88,7 +88,7 @@ class Load {
 
 const needs = { ...skipIfMissing('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
 
-t.test('the service survives rolling deploys and a database restart', needs, async (t) => {
+t.test("the guide's web service survives rolling deploys and a database restart behind nginx", needs, async (t) => {
   const database = await postgres()
   t.teardown(() => database.remove())
   const file = serviceFile(t, database.url)

@@ -69,7 +69,7 @@ await t.test('peers behind sidecar proxies detect failures correctly', needs, as
     return { outcome }
   }
 
-  await t.test('restarting one sidecar does not make the other peers drop a healthy peer', async (t) => {
+  await t.test("restarting one peer's sidecar does not cause any other peer to be declared dead", async (t) => {
     const dropped: string[] = []
     const note = (name: string) => name !== nameOf(3) && dropped.push(name)
     for (const peer of peers.slice(0, 3)) peer.on('peer:stop', note)

@@ -11,7 +11,7 @@ const whole = { intact: entries, visits: 2 }
 
 t.setTimeout(fileTimeoutMs)
 
-t.test('three peers keep 200,000 entries through 30 consecutive restarts, half of them by SIGKILL', async (t) => {
+t.test('three peers keep 200,000 shared map entries through 30 restarts, half of them by SIGKILL', async (t) => {
   const ports = await freePorts(3)
   const children: ChildProcess[] = []
   t.teardown(() => children.forEach((child) => child.kill('SIGKILL')))

@@ -27,7 +27,7 @@ async function apart(t: Test, options: TelepathineOptions) {
   return { a, b, toA, toB }
 }
 
-t.test('a relay cannot read the messages between peers that use a network key', async (t) => {
+t.test('an eavesdropping proxy cannot read the messages between peers that use a network key', async (t) => {
   const talk = async (options: TelepathineOptions): Promise<boolean> => {
     const { a, b, toA, toB } = await apart(t, options)
     a.set('marzipan', { recipe: 'secret almonds' })
@@ -66,7 +66,7 @@ t.test('replayed datagrams neither keep a dead peer alive nor restore its keys',
   t.strictSame(news, [])
 })
 
-t.test('a restarted peer also rejects replayed datagrams', async (t) => {
+t.test('a restarted peer rejects replayed datagrams that were recorded before the restart', async (t) => {
   const { a, b, toA } = await apart(t, { network })
   b.set('key', 'value')
   await until(() => a.getRemote(b.name, 'key') === 'value')
@@ -141,7 +141,7 @@ t.test('rotating the network key of a busy cluster loses no events', async (t) =
   t.strictSame(left.allPeers(), [], 'the former key opens nothing any more')
 })
 
-t.test('rekey() cannot switch between keys and certificates, and its errors do not reveal keys', async (t) => {
+t.test('rekey() cannot switch between network keys and certificates, and its errors do not reveal keys', async (t) => {
   const open = new Telepathine(0)
   t.throws(() => open.rekey(network), { code: 'ERR_OPTION', message: /neither network nor tls/ })
   const closed = new Telepathine(0, [], { network })

@@ -24,7 +24,7 @@ function servent(t: Test, options?: ServentOptions): Servent {
   return made
 }
 
-t.test('the examples of the original README run unchanged, in three processes', async (t) => {
+t.test('the examples from the original partition.io README run unchanged in three processes', async (t) => {
   const port = await freePorts(1)
   const worker = original('worker', port)
   const distribute = worker.slice(worker.indexOf('worker.distribute'))
@@ -95,7 +95,7 @@ t.test('listen() emits an error if the port is in use, and can be called again',
   t.strictSame(told, ['listening', 'listening'])
 })
 
-t.test('a supplied peer can be started again after an error, and close() does not stop it', async (t) => {
+t.test('a peer passed to a Servent can be restarted after a listen error, and close() does not stop it', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
   const { port } = taken.address() as AddressInfo
@@ -136,7 +136,7 @@ t.test('connect() also starts listening, and accepts host names, IPv4 and IPv6 a
   }
 })
 
-t.test('a servent can connect before it listens, and its jobs wait until it has joined', async (t) => {
+t.test('a Servent can call connect() before listen(), and its jobs wait until it has joined', async (t) => {
   const first = await listening(servent(t))
   first.createWorker('echo', (text: string, callback: WorkerCallback<string>) => callback(null, text))
   const second = servent(t).connect(first.address()!.port).listen(0)

@@ -88,7 +88,7 @@ for (const secured of [false, true]) {
   })
 }
 
-t.test('a new peer receives 100,000 signed keys from a peer that is not their owner', async (t) => {
+t.test('a joining peer accepts 100,000 signed keys that are relayed by a peer other than their owner', async (t) => {
   const tls = certificatesOf('one')
   const owner = await peerOn(t, [], { tls })
   const relay = await peerOn(t, [owner.name], { tls: certificatesOf('two'), address: '127.0.0.2' })
@@ -128,7 +128,7 @@ t.test('a restarted peer signs all its data, including writes made during startu
   t.strictSame([newcomer.map('m').size, newcomer.rejections], [late + 1, 0])
 })
 
-t.test('the CA can be rotated step by step, which starts exactly one new incarnation', async (t) => {
+t.test('rotating the CA step by step makes a peer start exactly one new incarnation', async (t) => {
   const [first, second] = [certificatesOf('one'), certificatesOf('stranger', 'elsewhere')]
   const both = { ca: `${first.ca}\n${second.ca}` }
   const a = await peerOn(t, [], { tls: { ...first, ...both } })

@@ -45,7 +45,7 @@ function largestChange(t: Test, peer: Telepathine, read: () => number): () => nu
   return look
 }
 
-t.test("a restarted peer's old keys are hidden immediately and reported in slices before its new keys", async (t) => {
+t.test("a restarted peer's old keys vanish immediately, with batched delete events before its new keys", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 'old')
   await sim.run(1_000)
@@ -64,7 +64,7 @@ t.test("a restarted peer's old keys are hidden immediately and reported in slice
   t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
 })
 
-t.test("peer:forgotten is emitted only after all the peer's keys have been reported as deleted", async (t) => {
+t.test("the peer:forgotten event fires only after the delete events for all of that peer's keys", async (t) => {
   const { sim, reader, writer } = await cluster(t, { forgetAfterMS: 5_000 })
   for (const key of keys) writer.set(key, 1, sim.now() + 7_000)
   await sim.run(500)
@@ -78,7 +78,7 @@ t.test("peer:forgotten is emitted only after all the peer's keys have been repor
   t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
 })
 
-t.test('keys and map entries that expire together are hidden immediately and reported in slices', async (t) => {
+t.test('keys and map entries that expire together vanish immediately, and their events fire in batches', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   const expiresAt = sim.now() + 5_000
   for (const key of keys) {
@@ -96,7 +96,7 @@ t.test('keys and map entries that expire together are hidden immediately and rep
   t.ok(largest() <= sliceSteps, `${largest()} notices in a turn`)
 })
 
-t.test('a peer omits its table checksum from digests until it has processed a mass expiry', async (t) => {
+t.test('a peer omits its shared table checksum from digests while it is still processing a mass expiry', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   writer.map('m').set('lasting', 1)
   for (const key of keys) writer.map('m').set(key, 1, sim.now() + 5_000)
@@ -112,7 +112,7 @@ t.test('a peer omits its table checksum from digests until it has processed a ma
   t.strictSame([sums.size, sums.has(undefined), reader.map('m').size], [3, true, 1], 'before, none, and after')
 })
 
-t.test('a resync removes deleted keys in slices', async (t) => {
+t.test('a peer that resyncs after a long partition removes the deleted keys in batches', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 1)
   await sim.run(1_000)
@@ -129,7 +129,7 @@ t.test('a resync removes deleted keys in slices', async (t) => {
   t.ok(largest() <= 4 * sliceSteps, `${largest()} keys in a turn`)
 })
 
-t.test("a map's tombstones are removed in slices", async (t) => {
+t.test("a map's tombstones are removed in batches", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.map('m', { deletionMS: 10_000 }).delete(key)
   await sim.run(5_000)
@@ -141,7 +141,7 @@ t.test("a map's tombstones are removed in slices", async (t) => {
   t.ok(largest() > 0 && largest() <= allBytes / 10, `${largest()} of ${allBytes} bytes in a turn`)
 })
 
-t.test('a peer sends a large map in slices, even while shutting down', async (t) => {
+t.test('a peer sends a large map in batches, even while shutting down', async (t) => {
   const { sim, reader, writer, third } = await cluster(t)
   await third.stop()
   sim.partition([0], [1])
@@ -156,7 +156,7 @@ t.test('a peer sends a large map in slices, even while shutting down', async (t)
   t.ok(largest() < 70_000, `${largest()} bytes in a turn`)
 })
 
-t.test("a restarted peer's old presence is hidden immediately and reported in slices before new joins", async (t) => {
+t.test("a restarted peer's presence entries vanish immediately, with leave events before new joins", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.presence('p').track(key)
   await sim.run(1_000)
@@ -175,7 +175,7 @@ t.test("a restarted peer's old presence is hidden immediately and reported in sl
   t.ok(held.size >= 5, `${held.size} slices`)
 })
 
-t.test('tombstones that exceed their budget are collected in slices', async (t) => {
+t.test('tombstones that exceed their memory budget are garbage-collected in batches', async (t) => {
   const { sim, reader, writer } = await cluster(t, { maxStateBytes: 65_536 })
   const collected = (): number => getPeerPort(reader).state.getPeerDetails(writer.name)?.gcVersion ?? 0
   const largest = largestChange(t, reader, collected)
@@ -188,7 +188,7 @@ t.test('tombstones that exceed their budget are collected in slices', async (t) 
   t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in a turn`)
 })
 
-t.test('expired entries stop counting toward size limits even before their slice is processed', async (t) => {
+t.test('expired entries stop counting toward size limits even before they are removed', async (t) => {
   const { sim, writer } = await cluster(t, { maxStateBytes: 65_536, maxSharedBytes: 65_536 })
   const fill = (prefix: string, expiresAt?: number): void => {
     for (const to of [writer, writer.map('m')]) for (const key of keys) to.set(prefix + key, 'x'.repeat(400), expiresAt)
@@ -221,7 +221,7 @@ function mostCalls(t: Test, peer: Telepathine, method: { readonly callCount: num
   return look
 }
 
-t.test("start() renumbers the peer's own keys in slices, without losing keys or early events", async (t) => {
+t.test("start() rebuilds the peer's log in batches, without losing keys or events published meanwhile", async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 'old')
   void writer.stop()
@@ -236,7 +236,7 @@ t.test("start() renumbers the peer's own keys in slices, without losing keys or 
   t.strictSame([keys.filter((key) => reader.getRemote(writer.name, key) !== 'old'), heard.length], [[], 1])
 })
 
-t.test('stop() frees the keys of other peers in slices', async (t) => {
+t.test('stop() frees the keys of other peers in batches', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 1, sim.now() + 60_000)
   await sim.run(1_000)
@@ -248,7 +248,7 @@ t.test('stop() frees the keys of other peers in slices', async (t) => {
   t.ok(cancel.callCount >= keys.length && most() <= 3 * sliceSteps, `${most()} of ${cancel.callCount} in a turn`)
 })
 
-t.test('an event queued behind key deletions at stop() is delivered once after the next start()', async (t) => {
+t.test('an event that is still queued behind key deletions at stop() is delivered once after start()', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   const many = Array.from({ length: 1_000 }, (_, i) => `key ${i}`)
   for (const key of many) writer.set(key, 1)
@@ -265,7 +265,7 @@ t.test('an event queued behind key deletions at stop() is delivered once after t
   t.equal(heard, 1)
 })
 
-t.test('expiry pauses at stop(), because listeners can no longer write, and resumes after start()', async (t) => {
+t.test('key expiry pauses at stop() and resumes after start(), so that listeners can still write', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   const map = writer.map('m')
   for (const to of [writer, map]) for (const key of keys) to.set(key, 1, sim.now() + 2_000)
@@ -284,7 +284,7 @@ t.test('expiry pauses at stop(), because listeners can no longer write, and resu
   t.strictSame([reader.counter('expired').value, map.size, [...reader.map('m').keys()]], [100, 1, ['lasting']])
 })
 
-t.test('if a listener calls stop() mid-slice, the remaining expired keys are reported after start()', async (t) => {
+t.test('if a listener calls stop() during a batch, the other expired keys are reported on restart', async (t) => {
   const { sim, writer } = await cluster(t)
   for (const key of keys) writer.set(key, 1, sim.now() + 2_000)
   const expired: string[] = []

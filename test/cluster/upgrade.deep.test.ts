@@ -6,7 +6,7 @@ import { upgradeAndGoBack } from './fixtures/upgrade.js'
 t.setTimeout(releases.length * 600_000)
 
 for (const release of releases) {
-  t.test(`twelve ${release.version} peers survive a rolling upgrade and a rollback under load`, async (t) => {
+  t.test(`twelve peers on release ${release.version} survive a rolling upgrade and a rollback`, async (t) => {
     // With a shorter tick interval, twelve peers would use most of two cores and starve concurrent tests.
     await upgradeAndGoBack(t, release, { size: 12, victims: [4, 9], tickMs: 250 })
   })

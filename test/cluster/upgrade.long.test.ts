@@ -6,7 +6,7 @@ import { upgradeAndGoBack } from './fixtures/upgrade.js'
 t.setTimeout(fileTimeoutMs)
 
 for (const release of mixedClusterReleases) {
-  t.test(`three ${release.version} peers survive a rolling upgrade and a rollback under load`, async (t) => {
+  t.test(`three peers on release ${release.version} survive a rolling upgrade and a rollback under load`, async (t) => {
     await upgradeAndGoBack(t, release, { size: 3, victims: [2], tickMs: 100 })
   })
 }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { describeValue } from '../../lib/common/arguments.js'
 
-t.test('describe() returns a short, recognizable description of any value', async (t) => {
+t.test('describeValue() returns a short, recognizable description of any value', async (t) => {
   const described: [unknown, string][] = [
     ['', '""'],
     ['a"b', String.raw`"a\"b"`],

@@ -2,7 +2,7 @@ import t from 'tap'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 
-t.test('"using" removes handlers, believe() subscriptions and presence at the end of the block', async (t) => {
+t.test('a "using" declaration removes handlers, subscriptions and presence entries when its block exits', async (t) => {
   const sim = new Simulation<{}>({ peers: 1 })
   const [a, b] = [sim.add(), sim.add()]
   const seen: unknown[] = []
@@ -28,7 +28,7 @@ t.test('"using" removes handlers, believe() subscriptions and presence at the en
   t.equal(b.presence('users').get('anna').length, 0)
 })
 
-t.test('"using" withdraws a service, and "await using" also waits for its calls', async (t) => {
+t.test('a "using" declaration withdraws a service, and "await using" also waits for its running calls', async (t) => {
   const sim = new Simulation<{}>({ peers: 1 })
   const peer = sim.add()
   const work = new Dispatcher(peer)
@@ -54,7 +54,7 @@ t.test('"using" withdraws a service, and "await using" also waits for its calls'
   t.strictSame(order, ['finished', 'withdrawn'])
 })
 
-t.test('"using" aborts a leader at the end of the block', async (t) => {
+t.test('a "using" declaration aborts a lead() function at the end of its block', async (t) => {
   const sim = new Simulation<{}>({ peers: 1 })
   const work = new Dispatcher(sim.add(), { queue: await openQueue('memory:') })
   let signal: AbortSignal | undefined

@@ -75,7 +75,7 @@ const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> =
 }
 
 for (const [option, [ignored, ...fine]] of Object.entries(cases)) {
-  t.test(`${option} causes a warning only if it has no effect`, async (t) => {
+  t.test(`the ${option} option causes a warning only if it has no effect`, async (t) => {
     const warnings = await captureWarnings(() => ignored(t))
     t.equal(warnings.length, 1)
     t.match(warnings[0], `option ${option} has no effect`)
@@ -83,7 +83,7 @@ for (const [option, [ignored, ...fine]] of Object.entries(cases)) {
   })
 }
 
-t.test('with target, select causes a warning only if it is a load balancing strategy', async (t) => {
+t.test('combining the target and select options warns only if select is a load balancing strategy', async (t) => {
   const warningsFor = (select: Select) => captureWarnings(() => parseCallSettings({ target: 'a', select }))
   for (const select of ['all', { key: 'a' }, () => []] as const) t.strictSame(await warningsFor(select), [])
   t.match(await warningsFor('random'), ['option select has no effect with target'])

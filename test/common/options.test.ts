@@ -53,7 +53,7 @@ t.test('OptionReader lists the known options if none resembles the unknown one',
   t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal$/ })
 })
 
-t.test('a lenient OptionReader warns once per unknown option and method', async (t) => {
+t.test('with warnsIn, OptionReader warns once per unknown option and method instead of throwing', async (t) => {
   const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
   const warnings = await captureWarnings(() => {
     for (const reader of [...readers, ...readers]) {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { resolveProgramURL } from '../../lib/common/packaged.js'
 
-t.test("resolves the package's helper programs, and explains why one is missing from a bundle", (t) => {
+t.test("resolveProgramURL() finds the package's helper scripts, and explains the fix if a bundler omits one", (t) => {
   const sources = new URL('../../lib/', import.meta.url)
   t.equal(resolveProgramURL('queue/thread/main.js').href, new URL('queue/thread/main.ts', sources).href)
   t.equal(resolveProgramURL('apps/shim.cjs').href, new URL('apps/shim.cjs', sources).href)

@@ -94,7 +94,7 @@ t.test('ordinary values are not redacted', async (t) => {
   for (const text of ordinary) t.equal(describeValue(text), JSON.stringify(text))
 })
 
-t.test('an invalid hex value is abbreviated like a Git hash, but hashes in messages are kept', async (t) => {
+t.test('a long hex argument is abbreviated like a Git hash, but hashes elsewhere in a message are kept', async (t) => {
   t.equal(describeValue(hash), '"e3b0c44…"')
   t.equal(describeValue(`'${hash.slice(0, 32)}'\n`), `"'e3b0c44…'\\n"`)
   t.equal(redact(`version ${hash} is missing`), `version ${hash} is missing`)
@@ -107,13 +107,13 @@ t.test('redacting takes linear time', async (t) => {
   }
 })
 
-t.test('a longer string passed instead of an object or boolean is reported only by its length', async (t) => {
+t.test('errors show only the length of a long string that is passed instead of an object or boolean', async (t) => {
   t.throws(() => checkFlag('private', 'open sesame'), { message: /true or false, got a string of 11 characters$/ })
   t.throws(() => checkFlag('private', 'yes'), { message: /got "yes"$/ })
   t.throws(() => new OptionReader([]).read('open sesame'), { message: /an object, got a string of 11 characters$/ })
 })
 
-t.test('a system error is printed without the secret, but keeps its code and path', async (t) => {
+t.test("redactError() hides a secret in a system error's output, but keeps its code and path properties", async (t) => {
   const error = redactError(await readFile(key).catch((thrown: unknown) => thrown))
   t.notMatch(inspect(error), key)
   t.equal((error as NodeJS.ErrnoException).path, key)

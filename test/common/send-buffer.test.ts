@@ -41,7 +41,7 @@ t.test('mutating a message after add() does not affect the buffered copy', async
   t.strictSame(numbers(buffer.takeAll()), [1])
 })
 
-t.test('a group of messages is rejected as a whole if it exceeds the limit, including overhead', async (t) => {
+t.test('addShared() rejects the whole group of messages if it would exceed maxBytes, including overhead', async (t) => {
   const buffer = new SendBuffer({ maxBytes: 100, overheadBytes: 10 })
   const message = new Uint8Array(40)
   t.ok(buffer.add(message))
@@ -80,7 +80,7 @@ t.test('rewind() resends messages, except those acknowledged in the meantime', a
   t.match(buffer, { isEmpty: true, end: 5 })
 })
 
-t.test('flushed() resolves when earlier messages are acknowledged, on timeout, or on endWaits()', async (t) => {
+t.test('flushed() resolves when earlier messages are acknowledged, on timeout, or on releaseWaiters()', async (t) => {
   const buffer = filled(10, 10)
   const ended: string[] = []
   void buffer.flushed(systemClock, 60_000).then(() => ended.push('two'))

@@ -27,7 +27,7 @@ async function warnings(run: () => unknown): Promise<Error[]> {
   return seen
 }
 
-t.test('an error without a listener becomes a warning with its stack, once per origin', async (t) => {
+t.test('an unhandled error becomes a process warning with its stack, once per source location', async (t) => {
   const fail = (): Error => new TypeError('no customer')
   const seen = await warnings(() => {
     for (let i = 0; i < 3; i++) warnUnhandledError(fail())
@@ -67,7 +67,7 @@ const lostJob: Report = {
 }
 const sumOf = (lines: string[]): number => lines.reduce((sum, line) => sum + Number(/(\d+)\)$/.exec(line)?.[1]), 0)
 
-t.test('log messages about losses are rate-limited, and their counts add up by the end of shutdown', async (t) => {
+t.test('log messages about lost jobs are rate-limited, but report the full count by the end of shutdown', async (t) => {
   const lines: string[] = []
   const sim = new Simulation({ peers: 1, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
   await sim.run(100)

@@ -79,7 +79,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     a.transport.sendDatagram(b.name, message('anybody?'))
   })
 
-  await t.test('frames sent just before close arrive', async (t) => {
+  await t.test('frames that are sent just before close() still arrive', async (t) => {
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     a.transport.sendFrame(b.name, [Buffer.alloc(3_000_000)])
     a.transport.sendFrame(b.name, message('goodbye'))
@@ -121,7 +121,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.strictSame([...a.all('linkDown'), ...b.all('linkDown')], [])
   })
 
-  await t.test('reports a refused connection when a peer passed to keep() shuts down', async (t) => {
+  await t.test('the linkDown event reports a refused connection when a peer passed to keep() shuts down', async (t) => {
     const [a, b, c] = (await openAll(t, 3)) as [RecordingTransport, RecordingTransport, RecordingTransport]
     a.transport.keep([b.name, c.name])
     await a.until('linkUp', ({ peer }) => peer === b.name)
@@ -134,7 +134,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     )
   })
 
-  await t.test('drop() emits no linkDown locally, and the peer can be reached again', async (t) => {
+  await t.test('drop() emits no local linkDown event, and the dropped peer can be reached again', async (t) => {
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     a.transport.sendFrame(b.name, message('one'))
     await b.until('frame')
@@ -145,7 +145,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     t.strictSame(a.all('linkDown'), [])
   })
 
-  await t.test('a malformed name is reported as unreachable rather than as an error', async (t) => {
+  await t.test('a malformed peer name is reported as unreachable rather than as an error', async (t) => {
     const [a] = (await openAll(t, 1)) as [RecordingTransport]
     for (const name of ['', ':', 'nonsense', '1.2.3:5', '127.0.0.1:0', '__proto__', 'a'.repeat(10_000)]) {
       a.transport.sendDatagram(name, message('x'))

@@ -75,7 +75,7 @@ t.test('the dashboard is smaller than 100 kB when gzipped', async (t) => {
   t.notMatch(html, /<script(?![^>]* src=)|<style| style=| on\w+=/, 'nothing in it is inline')
 })
 
-t.test('the dashboard works in a browser whose locale Intl rejects', async (t) => {
+t.test('the dashboard works even if the browser reports an invalid locale', async (t) => {
   const a = await served(t)
   const context = await browser.newContext()
   t.teardown(() => context.close())
@@ -107,7 +107,7 @@ t.test('the dashboard follows the system theme until the user selects one', asyn
   }
 })
 
-t.test('browsers get the dashboard, other clients the plain page', async (t) => {
+t.test('browsers are served the dashboard, and other clients are served the plain HTML page', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   const accept = 'text/html,application/xhtml+xml,*/*;q=0.8'
   const page = await ask(a, '/', { headers: { accept } })
@@ -193,7 +193,7 @@ t.test('the dashboard shows live membership, keys, events and calls of a three-p
   )
 })
 
-t.test('the dashboard of a private peer requires the token for reads and writes', async (t) => {
+t.test('with the private option, the dashboard requires the access token for both reads and writes', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   const { page, found } = await open(t, a)
   await shows(page, '.unlock', 'Access token required.')
@@ -222,7 +222,7 @@ t.test('the dashboard of a private peer requires the token for reads and writes'
   t.strictSame(found, [])
 })
 
-t.test('the state view shows maps, presence lists and counters, and sets keys of a map', async (t) => {
+t.test('the state view shows maps, presence lists and counters, and can set a key in a map', async (t) => {
   const a = await served(t)
   for (let i = 0; i < 1_000; i++) a.map('crowd').set(`user ${i}`, i)
   a.map('settings').set('mode', 'night')
@@ -250,7 +250,7 @@ t.test('the state view shows maps, presence lists and counters, and sets keys of
   t.strictSame(found, [])
 })
 
-t.test('the state view updates its match count when keys outside the listed rows change', async (t) => {
+t.test('the state view updates its match count when keys outside the displayed rows change', async (t) => {
   const a = await served(t)
   for (let i = 0; i < 600; i++) a.set(`key:${i}`, 0)
   const { page } = await open(t, a)
@@ -260,7 +260,7 @@ t.test('the state view updates its match count when keys outside the listed rows
   await shows(page, 'main', '551 of 601')
 })
 
-t.test('a view shows a change that arrives right after it opens', async (t) => {
+t.test('a dashboard view shows a change that arrives right after the view opens', async (t) => {
   const a = await served(t)
   const { page } = await open(t, a)
   await shows(page, '.health', /./)
@@ -279,7 +279,7 @@ t.test('the chart axes of an idle peer have no fractional labels', async (t) => 
   t.strictSame([...new Set(labels.filter((label) => !label.includes(':')))].sort(), ['0', '1\u202fB', '1\u202fms'])
 })
 
-t.test('the work view and the metrics show entities by type and peer', async (t) => {
+t.test('the work view and the metrics show entity counts by type and peer', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const { page, found } = await open(t, a)
@@ -306,7 +306,7 @@ t.test('the work view and the metrics show entities by type and peer', async (t)
   t.strictSame(found, [])
 })
 
-t.test('the queues view shows schedules, and runs and pauses them', async (t) => {
+t.test('the queues view lists schedules, and can run and pause them', async (t) => {
   const a = await served(t, { http: true })
   const work = new Dispatcher(a, { queue: await openFolder(t) })
   t.teardown(() => work.stop({ grace: 0 }))
@@ -324,7 +324,7 @@ t.test('the queues view shows schedules, and runs and pauses them', async (t) =>
   t.strictSame(found, [])
 })
 
-t.test('the queues view shows the progress of running jobs, and cancels and pauses jobs', async (t) => {
+t.test('the queues view shows the progress of running jobs, and can pause and cancel jobs', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a, { queue: await openFolder(t) })
   t.teardown(() => work.stop({ grace: 0 }))
@@ -362,7 +362,7 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
   t.strictSame(found, [])
 })
 
-t.test('the queues view paginates jobs, shows stacks and throughput, and retries all dead letters', async (t) => {
+t.test('the queues view paginates jobs, shows stack traces, and can retry all dead letters', async (t) => {
   const a = await served(t)
   a.map('sessions').set('one', 1)
   const work = new Dispatcher(a, { queue: await openFolder(t), stacks: true })
@@ -532,7 +532,7 @@ t.test('the queues view shows the newest dead letters even if the engine cannot 
   await shows(page, '.value', 'This queue engine cannot list waiting jobs.')
 })
 
-t.test('the queues view shows jobs and dead letters, and retries and discards dead letters', async (t) => {
+t.test('the queues view shows job counts and dead letters, and can retry or discard a dead letter', async (t) => {
   const a = await served(t, { http: { token: 'long-secret' } })
   const { page, found } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
@@ -607,7 +607,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   t.strictSame(found, [])
 })
 
-t.test('the dashboard shows no forms until the user enters the token', async (t) => {
+t.test('the dashboard shows no forms until the user enters the access token', async (t) => {
   const a = await served(t, { http: { token: 'long-secret' } })
   const { page } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
@@ -632,7 +632,7 @@ t.test('the dashboard shows no forms until the user enters the token', async (t)
   await page.locator('form.act').first().waitFor()
 })
 
-t.test('markup in names and values from other peers appears as text in every view', async (t) => {
+t.test('HTML in names and values from other peers is shown as plain text in every view', async (t) => {
   const evil = '<img src=x onerror=alert(1)><script>pwned=1</script>"\'`javascript:pwned\u202e\u0000${{'
   const key = `${evil}:1`
   const other = `${evil} other:2`

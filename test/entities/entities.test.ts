@@ -8,7 +8,7 @@ import { long } from '../fixtures/long.js'
 for (const hasQueue of [true, false]) {
   const mode = hasQueue ? 'with a queue' : 'without a queue'
 
-  t.test(`${mode}, an entity runs calls one at a time, and preserves each peer's order`, async (t) => {
+  t.test(`${mode}, an entity runs calls one at a time, in the order in which each peer made them`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue })
     const calls = [0, 1, 2].map((i) => Promise.all([1, 2, 3, 4].map(() => cluster.at(i).get('tea').add(10))))
     const results = await cluster.until(Promise.all(calls))
@@ -35,7 +35,7 @@ for (const hasQueue of [true, false]) {
     t.strictSame(cluster.log, ['open tea 0', 'close tea 0', 'open tea 0'])
   })
 
-  long(`${mode}, a rolling deploy under load fails no call and loses no change`, async (t) => {
+  long(`${mode}, no call fails and no state change is lost during a rolling deploy under load`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue, peers: 3 })
     cluster.options = { hasQueue, entities: { host: false } }
     const { entities } = cluster.add()
@@ -80,7 +80,7 @@ for (const hasQueue of [true, false]) {
   })
 }
 
-t.test('a peer whose shutdown times out leaks no timer, and hosts entities again after a restart', async (t) => {
+t.test('a peer can restart and host entities again after its shutdown timed out', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 2 })
   const { peer, entities } = cluster.members[0]!
   await cluster.until(entities.get('tea').add())
@@ -98,7 +98,7 @@ t.test('a peer whose shutdown times out leaks no timer, and hosts entities again
   t.strictSame(cluster.sim.violations, [])
 })
 
-t.test('a call waits for a host until its deadline, and fails if the host lacks the method', async (t) => {
+t.test('a call waits until some peer hosts the entity type, and fails if that host lacks the method', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { host: false } })
   const error = await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).add())
   t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /no live peer hosts counter/ })

@@ -23,7 +23,7 @@ t.test('keys with one call each can fill the limit but not exceed it', async (t)
   t.equal(limit.total, 100)
 })
 
-t.test('accepts everything within the limit, and never exceeds twice the limit', async () => {
+t.test('never rejects while the total is within the limit, and never admits more than twice the limit', async () => {
   assertProperty(
     fc.property(fc.array(fc.tuple(fc.nat(9), fc.nat(60)), { maxLength: 100 }), (steps) => {
       const limit = new KeyLimit(100)

@@ -6,7 +6,7 @@ import { ServiceRegistry } from '../../lib/work/routing/service-registry.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 import { Cluster, counter, keysOf } from './fixtures/cluster.js'
 
-t.test('a join moves at most 1.5/n of the shards, and only to the new host', async (t) => {
+t.test('when the nth host joins, at most 1.5/n of the shards move, all to the new host', async (t) => {
   const registry = new ServiceRegistry(() => undefined)
   const placement = new Placement(registry, 'room')
   const owners = () => Array.from({ length: shardCount }, (_, shard) => placement.getAssignedHost(shard))
@@ -25,7 +25,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
   }
 })
 
-t.test('a host with a different queue or none owns no entities but can call, and all hosts warn', async (t) => {
+t.test('a host with a different queue or no queue owns no entities, and every host logs a warning', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const other = await openQueue('memory:')
   const warnings = await captureWarnings(async () => {
@@ -98,7 +98,7 @@ t.test('a standby host does not take over during a rolling restart, or after all
   t.equal(await cluster.until(tea.add()), 3)
 })
 
-t.test('standby hosts become active when a host with their queue starts while no other is active', async (t) => {
+t.test('a standby host becomes active if all active hosts stop and a new host starts with its queue', async (t) => {
   const { cluster, sim, tea, other } = await withStandby()
   await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
   cluster.install(sim.add(), other)
@@ -157,7 +157,7 @@ async function withFirstQueue() {
   return { cluster, sim: cluster.sim, tea }
 }
 
-t.test('a host without a queue drops its states with a warning if the other hosts have a queue', async (t) => {
+t.test('a stopping host without a queue warns that it drops its states if the other hosts have a queue', async (t) => {
   const { cluster, tea } = await withFirstQueue()
   t.equal(await cluster.until(tea.read()), 0)
   const warnings = await captureWarnings(() => cluster.until(cluster.at(0).stop()))

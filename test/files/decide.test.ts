@@ -22,7 +22,7 @@ const disks = hashes.flatMap((hash) =>
   ),
 )
 
-t.test('satisfies its invariants for every combination of base, disk and remote versions', async (t) => {
+t.test('decideSyncAction() holds its invariants for all combinations of file versions', async (t) => {
   const broken = new Map<string, unknown>()
   for (const base of [undefined, ...versions]) {
     for (const disk of [undefined, ...disks]) {
@@ -57,7 +57,7 @@ t.test('satisfies its invariants for every combination of base, disk and remote 
   t.strictSame([...broken], [])
 })
 
-t.test('treats a concurrent version as a conflict, but not a descendant via a third peer', async (t) => {
+t.test("a concurrent edit is a conflict, but one derived from the local version via a third peer isn't", async (t) => {
   const base = { hash: 'x', time: 1, seen: { a: 1 } }
   const disk = { hash: 'x', time: 1, hasNewMode: false }
   const remote = { hash: 'z', time: 3, replaced: 'y' }
@@ -66,7 +66,7 @@ t.test('treats a concurrent version as a conflict, but not a descendant via a th
   t.strictSame(decideSyncAction(base, disk, { ...remote, seen: { b: 2, c: 3 } }), { kind: 'take', isConflict: true })
 })
 
-t.test('a lineage keeps only the most recent editors', async (t) => {
+t.test("a file's edit history keeps only the most recent editors", async (t) => {
   let seen = {}
   for (let time = 1; time <= 100; time++) seen = mergeLineage(`editor ${time}`, time, [seen])
   t.equal(Math.min(...Object.values<number>(seen)), 101 - maxLineageEditors)

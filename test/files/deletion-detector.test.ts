@@ -29,19 +29,15 @@ for (const [change, running, restarted] of [
   ['mv in away', 'unknown', 'unknown'],
   ['mv in away && mkdir in', 'unknown', 'unknown'],
 ] as const) {
-  t.test(
-    `after "${change}", a file's status is ${running}, or ${restarted} after a restart`,
-    { skip: isWindows },
-    async (t) => {
-      const { run, start } = await scene(t)
-      const presence = start()
-      presence.observe('sub/x')
-      run(change)
-      t.strictSame([presence.observe('sub/x').kind, start().observe('sub/x').kind], [running, restarted])
-      const isListed = (await start().listNames('')).some((name) => ['/', 'sub/', 'sub/x'].includes(name))
-      t.equal(isListed, restarted !== 'absent')
-    },
-  )
+  t.test(`after "${change}", sub/x is ${running}, or ${restarted} after a restart`, { skip: isWindows }, async (t) => {
+    const { run, start } = await scene(t)
+    const presence = start()
+    presence.observe('sub/x')
+    run(change)
+    t.strictSame([presence.observe('sub/x').kind, start().observe('sub/x').kind], [running, restarted])
+    const isListed = (await start().listNames('')).some((name) => ['/', 'sub/', 'sub/x'].includes(name))
+    t.equal(isListed, restarted !== 'absent')
+  })
 }
 
 for (const [mode, listed] of [

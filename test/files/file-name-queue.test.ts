@@ -27,7 +27,7 @@ t.test('processes a name again if it is added while it is being processed', asyn
   t.equal(looks, 2)
 })
 
-t.test('resumes after being idle', async (t) => {
+t.test('processes a file name that is added after the queue has become idle', async (t) => {
   const done: string[] = []
   const queue = new FileNameQueue(async (name) => void done.push(name))
   queue.add('a')
@@ -53,7 +53,7 @@ t.test('close() finishes the waiting names and ignores new ones', async (t) => {
   t.strictSame(done, ['a', 'b'])
 })
 
-t.test('can wait for the names queued so far without waiting for later ones', async (t) => {
+t.test('flush() waits for the file names queued so far, but not for later ones', async (t) => {
   const done: string[] = []
   const queue = new FileNameQueue(async (name) => {
     await turn()
@@ -66,7 +66,7 @@ t.test('can wait for the names queued so far without waiting for later ones', as
   await queue.close()
 })
 
-t.test('processes a backlog in concurrent batches, but runs exclusive names alone', async (t) => {
+t.test('processes up to 32 file names concurrently, except those that must be processed alone', async (t) => {
   const running = new Set<string>()
   const done: string[] = []
   const faults: string[] = []

@@ -133,7 +133,7 @@ t.test('watches a single file and reports it by name', async (t) => {
   t.strictSame(told, ['settled one.txt', 'settled one.txt'])
 })
 
-t.test('ignores files behind symlinks, and partial files', async (t) => {
+t.test('ignores files in symlinked directories, and temporary files that are still being written', async (t) => {
   const home = await emptyFolder(t)
   await mkdir(join(home, 'outside'))
   await mkdir(join(home, 'in'))
@@ -149,7 +149,7 @@ t.test('ignores files behind symlinks, and partial files', async (t) => {
   )
 })
 
-t.test("rejects if the path doesn't exist", async (t) => {
+t.test("open() rejects if the path doesn't exist", async (t) => {
   const folder = await emptyFolder(t)
   await t.rejects(watching(t, join(folder, 'none')), { code: 'ENOENT' })
 })
@@ -165,7 +165,7 @@ t.test('reports changes made before close(), but not after', async (t) => {
   t.strictSame(told, ['settled a'])
 })
 
-t.test('supports a settle time longer than the maximum setTimeout delay', async (t) => {
+t.test('supports a settleMS longer than the maximum setTimeout delay', async (t) => {
   const folder = await emptyFolder(t)
   const dayMs = 24 * 3_600_000
   const { told } = await watching(t, folder, 30 * dayMs)
@@ -218,35 +218,27 @@ async function withReusedInode(t: Test) {
 
 const onLinux = { skip: process.platform !== 'linux' }
 
-t.test(
-  'detects a new directory with the same inode and a different mode before its event arrives',
-  onLinux,
-  async (t) => {
-    const { folder, watch, replace, replaced } = await withReusedInode(t)
-    chmodSync(folder, 0o750)
-    await watch.checkRoot()
-    t.equal(replaced.callCount, 0, 'a new mode alone replaces nothing')
-    await watch.checkRoot()
-    replace(0o755)
-    await watch.checkRoot()
-    t.equal(replaced.callCount, 1)
-  },
-)
+t.test('detects a replaced directory with a reused inode by its mode before any event arrives', onLinux, async (t) => {
+  const { folder, watch, replace, replaced } = await withReusedInode(t)
+  chmodSync(folder, 0o750)
+  await watch.checkRoot()
+  t.equal(replaced.callCount, 0, 'a new mode alone replaces nothing')
+  await watch.checkRoot()
+  replace(0o755)
+  await watch.checkRoot()
+  t.equal(replaced.callCount, 1)
+})
 
 for (const polls of [0, 1]) {
-  t.test(
-    `detects a new directory with the same inode ${polls} polls after a burst hid its event`,
-    onLinux,
-    async (t) => {
-      const { clock, folder, watch, replace, replaced } = await withReusedInode(t)
-      const before = WatchedTree.eventCount
-      // Overflows the inotify queue, which holds 16,384 events and merges consecutive identical ones.
-      for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
-      replace(0o700)
-      await until(() => WatchedTree.eventCount >= before + 16_000)
-      clock.tick(250 * polls)
-      await watch.checkRoot()
-      t.equal(replaced.callCount, 1)
-    },
-  )
+  t.test(`detects a replaced directory after an event overflow (reused inode, ${polls} polls)`, onLinux, async (t) => {
+    const { clock, folder, watch, replace, replaced } = await withReusedInode(t)
+    const before = WatchedTree.eventCount
+    // Overflows the inotify queue, which holds 16,384 events and merges consecutive identical ones.
+    for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
+    replace(0o700)
+    await until(() => WatchedTree.eventCount >= before + 16_000)
+    clock.tick(250 * polls)
+    await watch.checkRoot()
+    t.equal(replaced.callCount, 1)
+  })
 }

@@ -110,21 +110,17 @@ t.test('publishes editor backup files', async (t) => {
   t.strictSame(errors, [])
 })
 
-t.test(
-  "reports file names that aren't valid UTF-8, at startup and afterwards",
-  { skip: process.platform !== 'linux' },
-  async (t) => {
-    const folder = await emptyFolder(t)
-    const named = (letter: number): Buffer => Buffer.concat([Buffer.from(`${folder}/b`), Buffer.from([letter])])
-    await writeFile(named(0xfc), 'x')
-    const { peer, errors } = await sharing(t, folder)
-    await until(() => errors.length === 1)
-    await writeFile(named(0xe4), 'x')
-    await until(() => errors.length === 2)
-    t.strictSame(errors, ['ERR_KEY', 'ERR_KEY'])
-    t.strictSame(peer.keys(), [])
-  },
-)
+t.test("reports file names that aren't valid UTF-8", { skip: process.platform !== 'linux' }, async (t) => {
+  const folder = await emptyFolder(t)
+  const named = (letter: number): Buffer => Buffer.concat([Buffer.from(`${folder}/b`), Buffer.from([letter])])
+  await writeFile(named(0xfc), 'x')
+  const { peer, errors } = await sharing(t, folder)
+  await until(() => errors.length === 1)
+  await writeFile(named(0xe4), 'x')
+  await until(() => errors.length === 2)
+  t.strictSame(errors, ['ERR_KEY', 'ERR_KEY'])
+  t.strictSame(peer.keys(), [])
+})
 
 t.test('reports unreadable files and directories', { skip: process.getuid?.() !== 0 }, async (t) => {
   const folder = await emptyFolder(t, publicTmpdir())
@@ -250,7 +246,7 @@ t.test('follows the symlinks of a Kubernetes volume, for a single file and for a
   t.strictSame([withdrawn, one.errors, all.errors], [0, [], []])
 })
 
-t.test('publishes a symlink under its own name, but skips links that leave the synced directory', async (t) => {
+t.test('publishes a directly shared symlink, but skips symlinks that point outside a shared directory', async (t) => {
   const home = await emptyFolder(t)
   mkdirSync(join(home, 'live'))
   for (const n of ['1', '2']) writeFileSync(join(home, `cert${n}.pem`), n)
@@ -264,7 +260,7 @@ t.test('publishes a symlink under its own name, but skips links that leave the s
   await shares(one.peer, { 'cert.pem': '2' })
 })
 
-t.test('becomes ready despite a file that keeps changing, and reports that file', async (t) => {
+t.test('ready() resolves even if a file keeps changing, and that file is reported with ERR_BUSY', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'quiet'), 'quiet')
   const append = () => appendFileSync(join(folder, 'log'), '.')
@@ -295,7 +291,7 @@ t.test('close() publishes earlier changes, but not a deletion made after the cal
   t.match(peer.get('file:changed'), { data: { length: 2 } })
 })
 
-t.test('unpublishes a file that was deleted before a new FileInput opened on the same peer', async (t) => {
+t.test('a new FileInput on the same peer unpublishes files that were deleted while none was open', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a', 'b']) writeFileSync(join(folder, name), name)
   const { peer, input } = await sharing(t, folder)
@@ -305,7 +301,7 @@ t.test('unpublishes a file that was deleted before a new FileInput opened on the
   t.strictSame(peer.keys(), ['file:b'])
 })
 
-t.test('deletes nothing when the directory is replaced by an empty one, until a file appears', async (t) => {
+t.test('if the directory is replaced by an empty one, nothing is unpublished until a file appears in it', async (t) => {
   const home = await emptyFolder(t)
   const folder = join(home, 'volume')
   mkdirSync(folder)
@@ -321,7 +317,7 @@ t.test('deletes nothing when the directory is replaced by an empty one, until a 
   await shares(peer, {})
 })
 
-t.test("reports a subdirectory that becomes a symlink, and doesn't delete its files", async (t) => {
+t.test('reports a subdirectory that is replaced by a symlink, and keeps its files published', async (t) => {
   const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
   // Windows can't rename a directory while a subdirectory is watched.
   const inner = isWindows ? 'sub' : 'sub/deep'
@@ -337,7 +333,7 @@ t.test("reports a subdirectory that becomes a symlink, and doesn't delete its fi
   await t.resolves(shares(peer, { top: '1' }), 'until the link is deleted')
 })
 
-t.test('removing a symlink unpublishes the files behind it, even if the directory becomes empty', async (t) => {
+t.test('removing a symlink that replaced a subdirectory unpublishes its files, even if no files remain', async (t) => {
   const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
   mkdirSync(join(folder, 'sub'))
   writeFileSync(join(folder, 'sub/x'), 'x')
@@ -349,7 +345,7 @@ t.test('removing a symlink unpublishes the files behind it, even if the director
   await t.resolves(shares(peer, {}))
 })
 
-t.test('receivers keep their copies for a skipped symlink until it is removed, even across restarts', async (t) => {
+t.test('receivers keep files that an offline sender replaced with symlinks, until those are removed', async (t) => {
   const [folder, copies] = [await emptyFolder(t), await emptyFolder(t)]
   const files = { top: '1', cert: '2', 'moved/x': '3', 'missing/x': '4' }
   for (const name of ['moved', 'missing']) mkdirSync(join(folder, name))
@@ -379,7 +375,7 @@ t.test('receivers keep their copies for a skipped symlink until it is removed, e
   await copied({ top: 'new' })
 })
 
-t.test('keeps publishing a symlink if its volume disappears, but not if its target is deleted', async (t) => {
+t.test("a symlink stays published if its target's volume disappears, but not if the target is deleted", async (t) => {
   const home = await emptyFolder(t)
   for (const name of ['volume', 'in/inner']) mkdirSync(join(home, name), { recursive: true })
   for (const name of ['volume/x', 'in/inner/x', 'in/x']) writeFileSync(join(home, name), 'x')
@@ -396,7 +392,7 @@ t.test('keeps publishing a symlink if its volume disappears, but not if its targ
   t.strictSame([one.peer.keys(), all.peer.keys().includes('file:through')], [['file:single'], true])
 })
 
-t.test('deletes nothing when a file is created in the mount point of an unmounted volume', async (t) => {
+t.test('unpublishes nothing when a volume is unmounted and a file is then created in its mount point', async (t) => {
   const [mountPoint, folder] = [await emptyFolder(t), await emptyFolder(t)]
   writeFileSync(join(folder, 'x'), 'x')
   const createdAt = Date.now()

@@ -56,7 +56,7 @@ t.test('accepts names that are valid on every system', async (t) => {
   for (const name of names) t.equal(fileNameError(name), undefined, JSON.stringify(name))
 })
 
-t.test('accepts a path that is valid on the given platform and stays inside the directory', async (t) => {
+t.test("pathError() applies the given platform's rules, and rejects paths that escape the directory", async (t) => {
   const windows = ['C:/x', 'c:x', String.raw`a\..\..\x`, 'NUL.txt', 'a:b', 'a.', 'what?']
   for (const path of windows) {
     t.equal(pathError(path, 'linux'), undefined, path)

@@ -65,7 +65,7 @@ async function scene(t: Test, files: Record<string, string>) {
 t.setTimeout(fileTimeoutMs)
 
 for (const isMoved of [false, true]) {
-  t.test(`a rollback${isMoved ? ' in another directory' : ''} and a deletion override a stopped sender`, async (t) => {
+  t.test(`a new sender${isMoved ? ' in another directory' : ''} can roll back a stopped sender's file`, async (t) => {
     const { from, put, sharer, receiver, has } = await scene(t, { conf: 'broken' })
     const first = await receiver()
     const broken = await sharer()
@@ -88,7 +88,7 @@ for (const isMoved of [false, true]) {
 }
 
 for (const where of ['the same address', 'a new address', 'a new path with the same source']) {
-  t.test(`a sender that restarts on ${where} removes only the files it no longer has`, async (t) => {
+  t.test(`after a sender restarts on ${where}, receivers remove only the files that it no longer has`, async (t) => {
     const { from, put, sharer, receiver, has, removed } = await scene(t, { kept: '1', lost: '1' })
     const port = where === 'the same address' ? await freePorts(1) : 0
     const options = where.endsWith('source') ? { source: 'site' } : {}
@@ -106,7 +106,7 @@ for (const where of ['the same address', 'a new address', 'a new path with the s
   })
 }
 
-t.test("keeps a stopped sender's copies after it is forgotten, even if another sender is running", async (t) => {
+t.test('keeps the files from a stopped sender after the cluster forgets it', async (t) => {
   const { to, put, sharer, receiver, has } = await scene(t, { old: '1' })
   const { peer, share } = await receiver({ peer: { forgetAfterMS: 1_000 } })
   const first = await sharer()
@@ -120,7 +120,7 @@ t.test("keeps a stopped sender's copies after it is forgotten, even if another s
   t.strictSame(await filesOf(to), { old: '1', other: '2' })
 })
 
-t.test('keeps a copy when its original exceeds maxFileSize, even after the sender restarts', async (t) => {
+t.test('keeps a received file when the original grows beyond maxFileSize, even if the sender restarts', async (t) => {
   const { from, put, sharer, receiver, has, removed, errors } = await scene(t, { big: 'small' })
   const port = await freePorts(1)
   await receiver()
@@ -178,7 +178,7 @@ t.test("a FileOutput opened on a running peer applies a stopped sender's deletio
   t.strictSame(await filesOf(to), { b: 'b' })
 })
 
-t.test('keeps copies from a subdirectory that is empty at startup, and deletes them when it is removed', async (t) => {
+t.test('if a sender restarts with an empty subdirectory, receivers keep its files until it is removed', async (t) => {
   const { from, put, sharer, receiver, has, errors, removed } = await scene(t, { top: '', old: '' })
   for (const name of ['filled/deep', 'removed']) mkdirSync(join(from, name), { recursive: true })
   const kept = { 'filled/deep/x': '', 'filled/y': '', 'removed/x': '' }
@@ -200,7 +200,7 @@ t.test('keeps copies from a subdirectory that is empty at startup, and deletes t
   await has({ top: '' })
 })
 
-t.test('keeps copies when a FileSync peer hands off its files', async (t) => {
+t.test('keeps a received file when a departing FileSync peer unpublishes it without deleting it', async (t) => {
   const { from, put, syncer, receiver, has, removed } = await scene(t, { a: 'a' })
   const other = await emptyFolder(t)
   await receiver()

@@ -94,7 +94,7 @@ t.test('rejects a file that exceeds a size limit, and keeps the old version', as
   t.strictSame(await filesOf(folder), { a: '0123456789' })
 })
 
-t.test('uses the newer of two files with the same name until that one is deleted', async (t) => {
+t.test('if two peers publish the same name, writes the newer file, or the older once that is deleted', async (t) => {
   const { a, b, folder } = await writing(t)
   b.set('file:x', file('newer', 20))
   await until(async () => (await filesOf(folder))['x'] === 'newer')
@@ -183,26 +183,22 @@ t.test('close() writes the files that have already been received', async (t) => 
   t.strictSame(await filesOf(folder), { x: 'x', y: 'y', z: 'z' })
 })
 
-t.test(
-  'applies a published mode, and otherwise keeps the mode of the file it replaces',
-  { skip: isWindows },
-  async (t) => {
-    const { a, folder } = await writing(t)
-    const modeOf = async (name: string, text: string): Promise<number> => {
-      await until(async () => (await filesOf(folder))[name] === text)
-      return (await stat(join(folder, name))).mode & 0o7777
-    }
-    a.set('file:key', { ...file('1'), mode: 0o600 })
-    a.set('file:wide', { ...file('1'), mode: 0o6777 })
-    a.set('file:local', file('1'))
-    t.equal(await modeOf('key', '1'), 0o600)
-    t.equal((await modeOf('wide', '1')) & ~0o755, 0, 'no other user can write a copy')
-    await modeOf('local', '1')
-    await chmod(join(folder, 'local'), 0o640)
-    a.set('file:local', file('2', 2))
-    t.equal(await modeOf('local', '2'), 0o640)
-  },
-)
+t.test("applies the sender's file mode if there is one, or keeps the existing mode", { skip: isWindows }, async (t) => {
+  const { a, folder } = await writing(t)
+  const modeOf = async (name: string, text: string): Promise<number> => {
+    await until(async () => (await filesOf(folder))[name] === text)
+    return (await stat(join(folder, name))).mode & 0o7777
+  }
+  a.set('file:key', { ...file('1'), mode: 0o600 })
+  a.set('file:wide', { ...file('1'), mode: 0o6777 })
+  a.set('file:local', file('1'))
+  t.equal(await modeOf('key', '1'), 0o600)
+  t.equal((await modeOf('wide', '1')) & ~0o755, 0, 'no other user can write a copy')
+  await modeOf('local', '1')
+  await chmod(join(folder, 'local'), 0o640)
+  a.set('file:local', file('2', 2))
+  t.equal(await modeOf('local', '2'), 0o640)
+})
 
 t.test('keeps and reports a locally edited copy when the original is deleted', async (t) => {
   const { a, folder, errors } = await writing(t, {}, (a) => a.set('file:x', file('x')))
@@ -212,7 +208,7 @@ t.test('keeps and reports a locally edited copy when the original is deleted', a
   t.strictSame([await filesOf(folder), errors], [{ x: 'mine' }, ['ERR_DENIED']])
 })
 
-t.test('recreates its directory, and retries a failed write without reporting it again', async (t) => {
+t.test('recreates a removed output directory, and retries a failed write without reporting it twice', async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   t.teardown(() => clock.restore())
   const { a, folder, errors } = await writing(t, {}, (_, folder) => symlink('none', join(folder, 'x')))
@@ -227,7 +223,7 @@ t.test('recreates its directory, and retries a failed write without reporting it
   t.strictSame(errors, ['ERR_DENIED'])
 })
 
-t.test('after a restart, waits 30 seconds to remove stale copies if the sender has no file listing', async (t) => {
+t.test("after a restart, waits 30 s to remove a deleted file if its sender doesn't publish a file list", async (t) => {
   const { a, reader, output, folder } = await writing(t, {}, (a) => ['x', 'y'].map((n) => a.set(`file:${n}`, file(n))))
   await output.close()
   a.delete('file:x')

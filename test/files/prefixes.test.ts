@@ -15,17 +15,14 @@ for (const [First, Second, keyPrefix, name, count] of [
   [FileOutput, FileInput, 'file:', '', 0],
   [FileInput, FileInput, 'file:', 'x', 0],
 ] as const) {
-  t.test(
-    `a ${Second.name} for "/${name}" with prefix ${keyPrefix} alongside a ${First.name} warns ${count} times`,
-    async (t) => {
-      const [{ peer }, folder] = [new Peers().add('a'), await emptyFolder(t)]
-      writeFileSync(join(folder, 'x'), '')
-      const first = await new First(peer, await emptyFolder(t), {}).ready()
-      const open = (path: string) =>
-        captureWarnings(async () => (await new Second(peer, path, { keyPrefix }).ready()).close())
-      t.equal((await open(join(folder, name))).filter((text) => text.includes('keyPrefix "file:"')).length, count)
-      await first.close()
-      t.strictSame(await open(await emptyFolder(t)), [], 'a closed folder does not count')
-    },
-  )
+  t.test(`a ${Second.name} on "/${name}" (prefix ${keyPrefix}) after a ${First.name}: ${count} warnings`, async (t) => {
+    const [{ peer }, folder] = [new Peers().add('a'), await emptyFolder(t)]
+    writeFileSync(join(folder, 'x'), '')
+    const first = await new First(peer, await emptyFolder(t), {}).ready()
+    const open = (path: string) =>
+      captureWarnings(async () => (await new Second(peer, path, { keyPrefix }).ready()).close())
+    t.equal((await open(join(folder, name))).filter((text) => text.includes('keyPrefix "file:"')).length, count)
+    await first.close()
+    t.strictSame(await open(await emptyFolder(t)), [], 'a closed folder does not count')
+  })
 }

@@ -5,7 +5,7 @@ import { assertProperty } from '../fixtures/holds.js'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
-t.test('accepts only bytes, strings and deletions as records', async (t) => {
+t.test('parseRecord() accepts only binary contents, string contents and deletions with a valid time', async (t) => {
   t.strictSame(parseRecord({ data: bytes('x'), time: 5 }), { data: bytes('x'), time: 5 })
   t.strictSame(parseRecord({ data: 'ü' }), { data: bytes('ü'), time: 0 }, 'a value set by hand need not have a time')
   t.strictSame(parseRecord({ deleted: true, time: 5 }), { deleted: true, time: 5 })

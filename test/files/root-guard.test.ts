@@ -60,7 +60,7 @@ for (const [kind, birthOf] of [
   ['0', () => 0],
   ['the ctime', ({ ctimeMs }: Stats) => ctimeMs],
 ] as const) {
-  t.test(`if the birthtime is ${kind}, a recreated directory deletes nothing`, onLinux, async (t) => {
+  t.test(`if birthtime is ${kind}, recreating the synced directory isn't synced as a deletion`, onLinux, async (t) => {
     const { folder, recreate, handled, withdrawn } = await synced(t, birthOf)
     recreate()
     writeFileSync(join(folder, 'x'), 'x')
@@ -68,7 +68,7 @@ for (const [kind, birthOf] of [
     t.same([...withdrawn], [])
   })
 
-  t.test(`if the birthtime is ${kind}, a burst of events doesn't hide a new directory`, onLinux, async (t) => {
+  t.test(`if birthtime is ${kind}, a recreated directory is detected despite an event overflow`, onLinux, async (t) => {
     const { folder, recreate, handled, withdrawn } = await synced(t, birthOf)
     // Overflows the inotify queue, which holds 16,384 events and merges consecutive identical ones.
     for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
@@ -77,26 +77,22 @@ for (const [kind, birthOf] of [
     t.same([...withdrawn], [])
   })
 
-  t.test(`if the birthtime is ${kind}, a directory recreated just before close deletes nothing`, onLinux, async (t) => {
+  t.test(`if birthtime is ${kind}, recreating the directory before close() syncs no deletion`, onLinux, async (t) => {
     const { sync, recreate, withdrawn } = await synced(t, birthOf)
     recreate()
     await sync.close()
     t.same([...withdrawn], [])
   })
 
-  t.test(
-    `if the birthtime is ${kind}, still syncs a deletion when the directory is also touched`,
-    onLinux,
-    async (t) => {
-      const { folder, other } = await synced(t, birthOf)
-      rmSync(join(folder, 'x'))
-      utimesSync(folder, 1, 1)
-      await t.resolves(has(other, { y: 'y', z: 'z' }))
-    },
-  )
+  t.test(`if birthtime is ${kind}, a deletion is synced even if directory timestamps change`, onLinux, async (t) => {
+    const { folder, other } = await synced(t, birthOf)
+    rmSync(join(folder, 'x'))
+    utimesSync(folder, 1, 1)
+    await t.resolves(has(other, { y: 'y', z: 'z' }))
+  })
 }
 
-t.test("syncs deletions even if the probe file can't be written", onLinux, async (t) => {
+t.test("syncs deletions even if it can't write the file that detects a recreated directory", onLinux, async (t) => {
   const { folder, sandbox, handled, withdrawn } = await synced(t)
   for (const name of Object.keys(files)) rmSync(join(folder, name))
   utimesSync(folder, 1, 1)
@@ -106,7 +102,7 @@ t.test("syncs deletions even if the probe file can't be written", onLinux, async
   t.same([...withdrawn].sort(), Object.keys(files))
 })
 
-t.test('creates no probe file unless a file is missing', onLinux, async (t) => {
+t.test('writes a temporary file to detect a recreated directory only if a file is missing', onLinux, async (t) => {
   const { folder, other } = await synced(t)
   const names: string[] = []
   const watcher = watch(folder, (_, name) => names.push(String(name)))

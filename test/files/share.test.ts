@@ -69,7 +69,7 @@ t.test('directories stay in sync when the publishing peer leaves and returns', a
   for (const peer of [first, second, again]) await peer.stop()
 })
 
-t.test('publishes changes made while the peer is stopped after it restarts, or reports them on close()', async (t) => {
+t.test('changes made while the peer is stopped are published on restart, or reported on close()', async (t) => {
   const peers = await cluster()
   const [first, second] = peers as [Telepathine, Telepathine]
   const [source, target] = [await emptyFolder(t), await emptyFolder(t)]

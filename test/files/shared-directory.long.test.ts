@@ -47,7 +47,7 @@ async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ 
 }
 
 for (const kind of ['FileSync', 'FileOutput']) {
-  t.test(`${kind} limits its trash to half the free space, and evicts it to fit large files`, options, async (t) => {
+  t.test(`${kind} limits its trash to half the free space, and evicts from it for large files`, options, async (t) => {
     const { result, warnings } = await onSmallVolume(
       t,
       kind,
@@ -68,14 +68,11 @@ for (const kind of ['FileSync', 'FileOutput']) {
   })
 }
 
-t.test(
-  "FileSync deletes an unsynced edit only after saving a copy, which a full disk doesn't evict",
-  options,
-  async (t) => {
-    const { result } = await onSmallVolume(
-      t,
-      'FileSync',
-      `await add('notes', 1)
+t.test('FileSync backs up an unsynced edit before deleting it, and keeps it if the disk fills', options, async (t) => {
+  const { result } = await onSmallVolume(
+    t,
+    'FileSync',
+    `await add('notes', 1)
     await receiver.close()
     const edit = randomBytes(500_000)
     writeFileSync('volume/site/notes', edit)
@@ -92,7 +89,6 @@ t.test(
     for (const part of [1, 2, 3, 4]) await add('large' + part, 880)
     const copies = kept(/conflicts\\//).map((path) => readFileSync('volume/state/' + path).equals(edit))
     return { stays, fragments, copies }`,
-    )
-    t.strictSame(result, { stays: true, fragments: 0, copies: [true] })
-  },
-)
+  )
+  t.strictSame(result, { stays: true, fragments: 0, copies: [true] })
+})

@@ -71,7 +71,7 @@ t.test("doesn't overwrite a file that has changed since it was read", async (t) 
   t.strictSame(await readdir(root), ['a'], 'and leaves no partial file')
 })
 
-t.test('keeps an edit made before any async step of a write or removal', async (t) => {
+t.test('a local edit survives a concurrent write() or remove(), whenever it happens during the call', async (t) => {
   const { folder, root } = await fixture(t)
   const expected = { time: 1_000 }
   const changes = [() => folder.write('a', bytes('remote'), 2_000, { expected }), () => folder.remove('a', expected)]
@@ -180,7 +180,7 @@ t.test('ignores a named pipe without blocking on it', { skip: isWindows }, async
   await t.rejects(folder.write('pipe', bytes('x'), 1), { code: 'ERR_DENIED' })
 })
 
-t.test('mustExist() rejects if the root directory is missing', async (t) => {
+t.test('assertExists() rejects if the root directory is missing', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.assertExists()
   await rm(root, { recursive: true })
@@ -196,7 +196,7 @@ t.test("enforces maxTotalSize for concurrent writes, and doesn't count failed wr
   t.equal(Object.keys(await filesOf(root)).length, 10)
 })
 
-t.test('removes a recent partial file from a killed process after a minute', async (t) => {
+t.test('removes a temporary file left by a killed process once it is a minute old', async (t) => {
   const { folder, root } = await fixture(t)
   await writeFile(join(root, '.telepathine-partial-123456789012'), 'half')
   const clock = useFakeTimers({ now: Date.now(), toFake: ['setTimeout', 'Date'] })
@@ -207,7 +207,7 @@ t.test('removes a recent partial file from a killed process after a minute', asy
   await until(async () => (await readdir(root)).length === 0)
 })
 
-t.test("keeps an edit made between a file's last check and its removal", async (t) => {
+t.test('remove() keeps a file that is edited right after its modification time was checked', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('a'), 1_000)
   const { lstatSync } = fs
@@ -226,7 +226,7 @@ t.test("keeps an edit made between a file's last check and its removal", async (
   t.strictSame(await filesOf(root), { a: 'edit' })
 })
 
-t.test('keeps user-created directories after a removal, but lets a file replace them if empty', async (t) => {
+t.test('remove() keeps empty directories that the user created, but write() can replace them', async (t) => {
   const { folder, root } = await fixture(t)
   await mkdir(join(root, 'user/inner'), { recursive: true })
   for (const name of ['user/inner/made/x', 'swapped/x']) await folder.write(name, bytes('x'), 1)
@@ -239,7 +239,7 @@ t.test('keeps user-created directories after a removal, but lets a file replace 
   t.strictSame(await filesOf(root), { user: 'file' })
 })
 
-t.test('backs up a file again if it changes during the backup, and leaves it if the backup fails', async (t) => {
+t.test('repeats a backup if the file changes during it, and keeps the file if the backup fails', async (t) => {
   const [root, kept] = [await emptyFolder(t), [] as string[]]
   const folder = await SharedDirectory.open(root, limits, {
     retryIfDiskFull: (_, write) => write(),

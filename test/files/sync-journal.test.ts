@@ -30,7 +30,7 @@ t.test('persists entries in a file of bounded size, and recovers from a truncate
   )
 })
 
-t.test('reads format 1 and rejects newer formats', async (t) => {
+t.test('reads a journal in format version 1, and rejects newer formats', async (t) => {
   const state = await emptyFolder(t)
   await (await open(state)).set('a', { n: 1 })
   const file = await fileIn(state)
@@ -51,7 +51,7 @@ t.test("warns once and falls back to memory if the journal can't be stored", asy
   t.match(warnings, { length: 1, 0: /stateDirectory/ })
 })
 
-t.test('removes only old journals whose directory no longer exists', async (t) => {
+t.test('removes a journal only if it is old and its synced directory no longer exists', async (t) => {
   const state = await emptyFolder(t)
   const [gone, there, young] = ['a', 'b', 'c'].map((letter) => journalPrefix + letter) as [string, string, string]
   for (const name of [gone, there, young, 'notes']) {

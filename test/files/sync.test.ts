@@ -329,7 +329,7 @@ t.test('a deletion record expires after one day by default', async (t) => {
   t.equal(record?.expiresAt, time + 24 * 3_600_000)
 })
 
-t.test('a missing directory deletes nothing on other peers', async (t) => {
+t.test("a peer whose synced directory disappears doesn't delete files on other peers", async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -355,7 +355,7 @@ t.test('rejects oversized files and names that escape the directory', async (t) 
   t.notOk(a.peer.keys().includes('file:large here'))
 })
 
-t.test('syncs a change and a deletion made just before close(), and keeps them after reopening', async (t) => {
+t.test("a write and a deletion made just before close() are synced, and aren't undone by reopening", async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -396,7 +396,7 @@ t.test('restores the files in a replaced directory, and keeps publishing its cha
   t.ok(b.errors.includes('ERR_STOPPED'), 'and the restored file is reported')
 })
 
-t.test('a joining peer receives missing files even if its name sorts first', async (t) => {
+t.test("a joining peer receives a dead peer's files even if its own name sorts first", async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   const steps = setInterval(() => clock.tick(100), 2)
   t.teardown(() => {
@@ -440,7 +440,7 @@ t.test("restores and reports a file that was deleted while FileSync wasn't runni
   t.strictSame(again.errors, ['ERR_STOPPED'])
 })
 
-t.test("a rollback made during a restart wins over the killed peer's version", async (t) => {
+t.test('a file rolled back while its peer was down wins over the version that the peer published before', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'broken'))
   const record = a.peer.get('file:x')
@@ -454,7 +454,7 @@ t.test("a rollback made during a restart wins over the killed peer's version", a
   t.strictSame(await filesOf(again.folder), { x: 'good' })
 })
 
-t.test('a change on only one side wins after a restart, regardless of its modification time', async (t) => {
+t.test('an offline edit wins regardless of its modification time if no other peer changed the file', async (t) => {
   const peers = new Peers()
   const unpack = (folder: string, text: string, time: number) => {
     writeFileSync(join(folder, 'x'), text)
@@ -519,7 +519,7 @@ for (const { version, commit } of earlierReleases) {
 }
 
 for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) {
-  long("an edit during an upgrade from 1.2.0 isn't a conflict", async (t) => {
+  long("an edit made while a peer upgrades from 1.2.0 isn't treated as a conflict", async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -551,7 +551,7 @@ t.test('a journal inside the synced directory is neither published nor overwritt
   t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
 })
 
-t.test('close() publishes the last change before files that other peers already have', async (t) => {
+t.test('close() publishes a pending change before it republishes files that other peers already have', async (t) => {
   const a = await side(t, new Peers(), 'a', (folder) => writeFileSync(join(folder, 'early'), '1'))
   await until(() => a.shared.length === 1)
   writeFileSync(join(a.folder, 'last'), '2')
@@ -563,7 +563,7 @@ t.test('close() publishes the last change before files that other peers already 
   )
 })
 
-t.test("a deletion delayed by backpressure doesn't remove a later edit", async (t) => {
+t.test("a local deletion delayed by backpressure doesn't override a later remote edit", async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'old'))
   const other = peers.add('other')
@@ -594,7 +594,7 @@ for (const [kind, unseen] of [
     ['an older file', 1_000],
     ['a new name', 0],
   ] as const) {
-    t.test(`a rename onto ${target} wins over an earlier ${kind} that arrives later`, async (t) => {
+    t.test(`a rename onto ${target} wins over an earlier remote ${kind} that arrives after it`, async (t) => {
       const peers = new Peers()
       const a = await side(t, peers, 'a', (folder) => {
         for (const [name, time] of [
@@ -625,7 +625,7 @@ for (const [kind, unseen] of [
   }
 }
 
-t.test('reports a file that becomes a symlink, and deletes its copies only when the link is removed', async (t) => {
+t.test('reports a file that is replaced by a symlink, and other peers keep it until the link is removed', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'text'))
   const b = await side(t, peers, 'b')
@@ -645,47 +645,43 @@ for (const [when, first] of [
   ['unheard', 'chmod'],
   ['unheard', 'edit'],
 ]) {
-  t.test(
-    `syncs both a stricter mode and a concurrent edit (${first} made while ${when})`,
-    { skip: isWindows },
-    async (t) => {
-      const peers = new Peers()
-      const a = await side(t, peers, 'a', (folder) => {
-        mkdirSync(join(folder, 'sub'))
-        writeFileSync(join(folder, 'sub/x'), 'old')
-      })
-      const b = await side(t, peers, 'b')
-      await allHave([b], { 'sub/x': 'old' })
-      const change = (kind: string | undefined, { folder }: Side): void => {
-        if (kind === 'edit') return writeFileSync(join(folder, 'sub/x'), 'new')
-        chmodSync(join(folder, 'sub/x'), 0o600)
-        chmodSync(join(folder, 'sub'), 0o700)
-      }
-      if (when === 'offline') await b.sync.close()
-      else for (const { peer } of [a, b]) peer.allPeers = () => []
-      for (const [kind, at] of [
-        [first, b],
-        [first === 'edit' ? 'chmod' : 'edit', a],
-      ] as const) {
-        const count = at.shared.length
-        change(kind, at)
-        if (!at.sync.closed) await until(() => at.shared.length > count)
-      }
-      if (when === 'offline') await begin(t, peers, 'b', b.folder)
-      for (const [{ peer }, other] of when === 'offline'
-        ? []
-        : ([
-            [a, 'b'],
-            [b, 'a'],
-          ] as const)) {
-        peer.allPeers = () => [other]
-        peer.emit('set', other, 'file:sub/x')
-      }
-      await allHave([a, b], { 'sub/x': 'new' })
-      const modesOf = ({ folder }: Side) => ['sub', 'sub/x'].map((name) => statSync(join(folder, name)).mode & 0o777)
-      await t.resolves(until(() => [a, b].every((each) => modesOf(each).join() === [0o700, 0o600].join())))
-    },
-  )
+  t.test(`merges a concurrent chmod and edit (${first} while the peer is ${when})`, { skip: isWindows }, async (t) => {
+    const peers = new Peers()
+    const a = await side(t, peers, 'a', (folder) => {
+      mkdirSync(join(folder, 'sub'))
+      writeFileSync(join(folder, 'sub/x'), 'old')
+    })
+    const b = await side(t, peers, 'b')
+    await allHave([b], { 'sub/x': 'old' })
+    const change = (kind: string | undefined, { folder }: Side): void => {
+      if (kind === 'edit') return writeFileSync(join(folder, 'sub/x'), 'new')
+      chmodSync(join(folder, 'sub/x'), 0o600)
+      chmodSync(join(folder, 'sub'), 0o700)
+    }
+    if (when === 'offline') await b.sync.close()
+    else for (const { peer } of [a, b]) peer.allPeers = () => []
+    for (const [kind, at] of [
+      [first, b],
+      [first === 'edit' ? 'chmod' : 'edit', a],
+    ] as const) {
+      const count = at.shared.length
+      change(kind, at)
+      if (!at.sync.closed) await until(() => at.shared.length > count)
+    }
+    if (when === 'offline') await begin(t, peers, 'b', b.folder)
+    for (const [{ peer }, other] of when === 'offline'
+      ? []
+      : ([
+          [a, 'b'],
+          [b, 'a'],
+        ] as const)) {
+      peer.allPeers = () => [other]
+      peer.emit('set', other, 'file:sub/x')
+    }
+    await allHave([a, b], { 'sub/x': 'new' })
+    const modesOf = ({ folder }: Side) => ['sub', 'sub/x'].map((name) => statSync(join(folder, name)).mode & 0o777)
+    await t.resolves(until(() => [a, b].every((each) => modesOf(each).join() === [0o700, 0o600].join())))
+  })
 }
 
 for (const at of ['', 'sub']) {
@@ -715,7 +711,7 @@ for (const at of ['', 'sub']) {
   }
 }
 
-t.test('a peer recovers a missing file that it published, even if no other peer noticed its restart', async (t) => {
+t.test('a peer that restarts without a file it published gets it back, even if the restart is unnoticed', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a')
   const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'text'))
@@ -729,7 +725,7 @@ t.test('a peer recovers a missing file that it published, even if no other peer 
   await t.resolves(allHave([a, b], { x: 'text' }))
 })
 
-t.test('swapping in a directory with old timestamps wins, and swapping back wins with a conflict', async (t) => {
+t.test('a swapped-in directory wins despite old timestamps, and swapping back reports a conflict', async (t) => {
   const peers = new Peers()
   const unpack = (folder: string, text: string) => {
     writeFileSync(join(folder, 'x'), text)
@@ -748,7 +744,7 @@ t.test('swapping in a directory with old timestamps wins, and swapping back wins
   await until(() => b.errors.includes('ERR_DENIED'))
 })
 
-t.test("a restored backup wins, and another peer's later edit is kept in its trash", async (t) => {
+t.test("a restored backup overwrites another peer's later edit, which that peer keeps in its trash", async (t) => {
   const stateDirectory = await emptyFolder(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b', undefined, { stateDirectory })]
@@ -770,7 +766,7 @@ t.test("a restored backup wins, and another peer's later edit is kept in its tra
 })
 
 for (const editor of ['a', 'b'] as const) {
-  t.test(`saves and reports a backup that is mistaken for a stale volume, after an edit on ${editor}`, async (t) => {
+  t.test(`saves a restored file that is mistaken for an outdated copy (last edit on peer ${editor})`, async (t) => {
     const [peers, backup] = [new Peers(), await emptyFolder(t)]
     const unpack = (folder: string) => {
       writeFileSync(join(folder, 'x'), 'good')

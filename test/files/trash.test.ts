@@ -49,7 +49,7 @@ t.test("stores a complete copy that isn't affected by writes through a hard link
   t.ok((await trashed(state))[0] === `x=${text}`)
 })
 
-t.test('keeps long and unusual names distinct, even after a restart', async (t) => {
+t.test('keeps separate copies of files with long or unusual names, even after a restart', async (t) => {
   const names = [
     `${'😀'.repeat(63)}a`,
     `${'😀'.repeat(63)}b`,
@@ -65,7 +65,7 @@ t.test('keeps long and unusual names distinct, even after a restart', async (t) 
   t.equal((await trashed(state)).map((copy) => copy.at(-1)).join(''), '22222')
 })
 
-t.test("evicts older versions before a file's last copy, and evicts nothing for an oversized file", async (t) => {
+t.test("a full trash evicts a file's older copies first, and evicts nothing for an oversized file", async (t) => {
   const { write, state, warnings, top } = await fixture(t, 3)
   await write('sub/quiet', '1', '2')
   await write('busy', '1', '2', '3', '4', '5')
@@ -107,7 +107,7 @@ t.test('removes expired copies on a timer, and leaves unrelated files alone', as
   t.ok(readdirSync(top()).includes('notes'))
 })
 
-t.test("recreates a removed trash, and doesn't follow a symlink in its place", async (t) => {
+t.test('recreates the trash directory if it is replaced by a symlink, without following the link', async (t) => {
   const { write, state, top } = await fixture(t, 2)
   await write('gone', '1', '2')
   const [path, elsewhere] = [top(), await emptyFolder(t)]
@@ -131,7 +131,7 @@ for (const Kind of [FileOutput, FileSync]) {
       }
     })
 
-  t.test(`${Kind.name} has a trash unless disabled, and warns once if it is in the synced directory`, async (t) => {
+  t.test(`${Kind.name} keeps a trash by default, and warns once if it is inside the synced directory`, async (t) => {
     for (const trash of [undefined, false]) {
       const folder = await emptyFolder(t)
       const stateDirectory = join(folder, 'state')

@@ -12,10 +12,13 @@ for (const [what, source, then] of [
   ['volume whose mount point is removed', '-t tmpfs none', 'rmdir'],
   ['volume whose mount point has a file', '-t tmpfs none', 'mktemp -p'],
 ]) {
-  t.test(`an unmounted ${what} deletes nothing`, { skip: !mayMount && 'needs mount namespaces' }, async (t) => {
-    const file = await scriptFile(
-      t,
-      `import { execSync } from 'node:child_process'
+  t.test(
+    `unmounting a ${what} doesn't unpublish its files`,
+    { skip: !mayMount && 'needs mount namespaces' },
+    async (t) => {
+      const file = await scriptFile(
+        t,
+        `import { execSync } from 'node:child_process'
     import { Telepathine } from '${entryPointUrl('telepathine')}'
     import { FileInput, FileSync } from '${entryPointUrl('telepathine/files')}'
     process.chdir(process.argv[2])
@@ -30,9 +33,10 @@ for (const [what, source, then] of [
       await share.close()
     }
     await peer.stop()`,
-    )
-    const command = ['--mount', process.execPath, ...loaderFlags, file, await emptyFolder(t)]
-    const { stdout } = await promisify(execFile)('unshare', command, { cwd: projectRoot, timeout: 25_000 })
-    t.match(stdout, then === 'rmdir' ? /^ERR_STOPPED\n(ERR_DENIED\n)+$/ : /^(ERR_DENIED\n){2,}$/)
-  })
+      )
+      const command = ['--mount', process.execPath, ...loaderFlags, file, await emptyFolder(t)]
+      const { stdout } = await promisify(execFile)('unshare', command, { cwd: projectRoot, timeout: 25_000 })
+      t.match(stdout, then === 'rmdir' ? /^ERR_STOPPED\n(ERR_DENIED\n)+$/ : /^(ERR_DENIED\n){2,}$/)
+    },
+  )
 }

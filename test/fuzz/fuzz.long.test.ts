@@ -8,7 +8,7 @@ import { corpusOf, Crash, Fuzzer } from './fuzzer.js'
 import { targets } from './targets.js'
 
 for (const [name, target] of Object.entries(targets)) {
-  t.test(`the ${name} target survives its seeds, its corpus and 1,000 mutated inputs`, async (t) => {
+  t.test(`the ${name} fuzz target survives its sample inputs, its saved corpus and 1,000 mutations`, async (t) => {
     const fuzzer = new Fuzzer(target, corpusOf(name), Number(process.env['FC_SEED'] ?? 1))
     fuzzer.replay()
     for (let i = 0; i < 4; i++) fuzzer.run()
@@ -16,14 +16,14 @@ for (const [name, target] of Object.entries(targets)) {
   })
 }
 
-t.test('fuzzing the pulls target reaches part reassembly and pull responses', async (t) => {
+t.test('mutated inputs for the pulls fuzz target reach Reassembler.add() and PullResponse.send()', async (t) => {
   const spies = [sinon.spy(PullReassembler.prototype, 'add'), sinon.spy(PullResponse.prototype, 'send')]
   t.teardown(() => sinon.restore())
   new Fuzzer(targets['pulls']!, [], 1).run()
   for (const spy of spies) t.ok(spy.callCount > 5, `${spy.callCount} calls`)
 })
 
-t.test('the valid compressed seeds are accepted and decompressed', async (t) => {
+t.test('the valid sample inputs for the compression fuzz target are accepted and decompressed', async (t) => {
   for (const seed of compressedStreams()) {
     const { outcome, frames } = readCompressedStream(seed)
     t.equal(outcome, false, 'is neither rejected nor incomplete')

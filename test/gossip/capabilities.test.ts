@@ -23,7 +23,7 @@ t.test('capabilities round-trip through encoding and decoding', async (t) => {
   t.same([...capabilities.additions], ['one', 'two'])
 })
 
-t.test("unknown parts of a later release's announcement are ignored", async (t) => {
+t.test("unknown fields in a later release's capabilities are ignored", async (t) => {
   const writer = new Writer()
   writer.varint(6)
   for (let i = 0; i < 6; i++) for (const version of [1, i + 1]) writer.varint(version)
@@ -33,13 +33,13 @@ t.test("unknown parts of a later release's announcement are ignored", async (t) 
   t.same([...additions], ['one'])
 })
 
-t.test('invalid bytes decode to no protocol additions and never throw', async (t) => {
+t.test('malformed capabilities decode to an empty set of protocol extensions, without throwing', async (t) => {
   for (const bytes of [[], [255], [1, 1], [0, 200, 1], [200, 200, 200, 200, 200, 200, 200, 200, 200]]) {
     t.equal(new Capabilities(Uint8Array.from(bytes)).additions.size, 0)
   }
 })
 
-t.test('peers know who supports a protocol addition, whether or not a log contains keys', async (t) => {
+t.test('all peers learn which protocol extensions the others support, even those that have set no keys', async (t) => {
   const cluster = new Cluster(announcing('new'))
   const [a, b, c] = [cluster.add(), cluster.add(), cluster.add()] as const
   a.start(1)
@@ -59,7 +59,7 @@ t.test('peers know who supports a protocol addition, whether or not a log contai
   )
 })
 
-t.test('allUnderstand is false while any live peer lacks support for the addition', async (t) => {
+t.test('allUnderstand() returns false while any live peer lacks the protocol extension', async (t) => {
   const cluster = new Cluster(announcing('new'))
   const first = cluster.add().start(1)
   const old = cluster.add(silent).start(1, [first])
@@ -128,14 +128,14 @@ t.test('an entry of an unknown kind is stored under a reserved key and relayed u
   }
 })
 
-t.test('skipRecords skips entries of unknown kinds', async (t) => {
+t.test('skipRecords() skips entries of unknown kinds', async (t) => {
   const reader = new Reader(laterRecords())
   skipRecords(reader, defaultConfig)
   t.equal(reader.left, 0)
   t.equal(reader.unknown, 1)
 })
 
-t.test('messages and sections of unknown kinds are counted, not rejected', async (t) => {
+t.test('messages and sections of unknown kinds are counted in the stats instead of being rejected', async (t) => {
   const cluster = Cluster.formed(2)
   const [a, b] = cluster.peers as [Peer, Peer]
   const message = (kind: number, body: (writer: Writer) => void): Uint8Array => {

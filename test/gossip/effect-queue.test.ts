@@ -2,7 +2,7 @@ import t from 'tap'
 import { EffectQueue } from '../../lib/gossip/effect-queue.js'
 import { overrideChecks } from '../fixtures/checks.js'
 
-t.test('effects are drained once, in the order they were added', async (t) => {
+t.test('take() returns each queued effect once, in the order they were added', async (t) => {
   const outbox = new EffectQueue()
   const [one, two] = [Uint8Array.of(1), Uint8Array.of(2, 3)]
   t.equal(outbox.send('news', 'a:1', 'datagram', [one, two]), 3)
@@ -23,7 +23,7 @@ t.test('effects are drained once, in the order they were added', async (t) => {
   t.same(outbox.take(), { sends: [], notices: [], links: undefined, drops: [] })
 })
 
-t.test('sent messages are counted by traffic class, and draining does not reset the counts', async (t) => {
+t.test('sent messages are counted by traffic class, and take() does not reset the counts', async (t) => {
   const outbox = new EffectQueue()
   outbox.send('liveness', 'a:1', 'datagram', [new Uint8Array(10)])
   outbox.take()
@@ -35,7 +35,7 @@ t.test('sent messages are counted by traffic class, and draining does not reset 
   })
 })
 
-t.test("a peer's pending deletions delay its own notices and joined, but not notices about other peers", async (t) => {
+t.test("a peer's pending delete notices delay the joined notice and later notices about that peer only", async (t) => {
   overrideChecks(t, true, { sliceSteps: 1 })
   const effects = new EffectQueue()
   const drained = (): string[] => effects.take().notices.map((notice) => Object.values(notice).join(' '))

@@ -22,7 +22,7 @@ const allToldOfStop = (cluster: Cluster, gone: Peer) => () =>
   cluster.peers.every((peer) => peer === gone || !peer.up || peer.toldAt('peer:stop', gone) !== undefined)
 
 t.test('a peer joins a cluster through its seeds', async (t) => {
-  t.test('peers that join through one seed report each other exactly once', async (t) => {
+  t.test('peers that join through one seed emit peer:new and peer:start exactly once for each other', async (t) => {
     const cluster = new Cluster()
     for (let i = 0; i < 6; i++) cluster.add({ metadata: bytesOf(`m${i}`) }).start(100 + i, cluster.peers.slice(0, 1))
     cluster.until(() => cluster.isWhole(), 500)
@@ -58,7 +58,7 @@ t.test('a peer joins a cluster through its seeds', async (t) => {
     t.ok(cluster.until(() => cluster.isWhole(), 2_000) <= 1_100)
   })
 
-  t.test('a peer gets no notices about itself', async (t) => {
+  t.test('a peer emits no notices about its own membership or writes', async (t) => {
     const cluster = Cluster.formed(3)
     const [one] = first(cluster)
     one.set('a', '1', 1_000)
@@ -109,7 +109,7 @@ t.test('keys replicate to all peers', async (t) => {
     }
   })
 
-  t.test('the second ring delivers updates that are lost on the first', async (t) => {
+  t.test('the redundant second broadcast delivers most updates whose first copy is lost', async (t) => {
     const cluster = Cluster.formed(30, {}, 2)
     const [one, ...others] = first(cluster)
     cluster.loss = 0.1
@@ -311,7 +311,7 @@ t.test('events are broadcast to the other peers', async (t) => {
 })
 
 t.test('peers detect when members fail, leave or return', async (t) => {
-  t.test('a peer that leaves is immediately reported as having left, not as failed', async (t) => {
+  t.test('a peer that shuts down is immediately reported as having left, not as failed', async (t) => {
     const cluster = Cluster.formed(10)
     const [one, ...others] = first(cluster)
     one.set('a', '1')
@@ -356,7 +356,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
   })
 
-  t.test('a suspect that responds in time is marked alive again, without a peer:stop notice', async (t) => {
+  t.test('a suspected peer that responds in time is marked alive again, without a peer:stop notice', async (t) => {
     const cluster = Cluster.formed(6)
     const [suspect, ...others] = first(cluster)
     const isSuspected = (peer: Peer): boolean => peer.gossip.view.peer(suspect.name)?.state === 'suspect'
@@ -423,7 +423,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     t.ok(cluster.isWhole())
   })
 
-  t.test('a new incarnation removes the old keys, and they never reappear', async (t) => {
+  t.test("a restart removes the keys of the peer's previous incarnation, and they never reappear", async (t) => {
     const cluster = Cluster.formed(5)
     const [old, ...others] = first(cluster)
     old.set('a', '1')
@@ -455,7 +455,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     }
   })
 
-  t.test('a peer that restarts with too low an incarnation raises it above the one others remember', async (t) => {
+  t.test('a peer that restarts with an outdated incarnation number raises it above its previous one', async (t) => {
     const cluster = Cluster.formed(4)
     const [old, ...others] = first(cluster)
     old.set('a', '1')
@@ -476,7 +476,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     }
   })
 
-  t.test('a peer that raises its incarnation still delivers the events that others had ignored', async (t) => {
+  t.test('events sent under an outdated incarnation number arrive once the sender has raised it', async (t) => {
     const cluster = new Cluster()
     const other = cluster.add().start(1)
     const old = cluster.add().start(5_000, [other])
@@ -561,7 +561,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     cluster.until(() => cluster.isWhole() && others.every((other) => other.get(one, 'a') === '1'), 10_000)
   })
 
-  t.test('after leave and start, a peer keeps its keys but not its events', async (t) => {
+  t.test('a peer that leaves and starts again keeps its keys, but does not resend its events', async (t) => {
     const cluster = Cluster.formed(3)
     const [one, ...others] = first(cluster)
     one.set('a', '1')
@@ -603,7 +603,7 @@ t.test('messages are routed over datagrams or connections', async (t) => {
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
   })
 
-  t.test('heartbeats switch to the connection when exchanges get no response', async (t) => {
+  t.test('heartbeats switch from datagrams to the connection when digests get no response', async (t) => {
     const cluster = Cluster.formed(2)
     cluster.run(9_000)
     cluster.udp = false
@@ -648,7 +648,7 @@ t.test('messages are routed over datagrams or connections', async (t) => {
     t.equal(cluster.sent.stream, before.stream)
   })
 
-  t.test('receive returns false for routine heartbeats, but not for messages with updates', async (t) => {
+  t.test('receive() returns false for routine heartbeats, but not for messages with updates', async (t) => {
     const cluster = Cluster.formed(10)
     cluster.run(20_000)
     const [one, two] = first(cluster)
@@ -689,7 +689,7 @@ t.test('size limits and backpressure are enforced', async (t) => {
     t.equal(gossip.view.get(nameOf(1), 'äääää', 1_000)?.value.length, 95, 'a replaced value frees its room')
   })
 
-  t.test('set returns false above sendBudgetBytes, and a drain notice follows', async (t) => {
+  t.test('set() returns false above sendBudgetBytes, and a drain notice follows', async (t) => {
     const cluster = Cluster.formed(3, { sendBudgetBytes: 10_000 })
     const [one, other] = first(cluster)
     let count = 0
@@ -705,7 +705,7 @@ t.test('size limits and backpressure are enforced', async (t) => {
     t.equal(one.reported('drain').length, 1)
   })
 
-  t.test('set and say throw at maxBacklogBytes, and work again after a drain', async (t) => {
+  t.test('set() and say() throw at maxBacklogBytes, and set() works again after the backlog drains', async (t) => {
     const cluster = Cluster.formed(3, { sendBudgetBytes: 10_000, maxBacklogBytes: 20_000 })
     const [one, other] = first(cluster)
     const fill = (): void => {
@@ -722,7 +722,7 @@ t.test('size limits and backpressure are enforced', async (t) => {
     t.ok(one.set('again', ''))
   })
 
-  t.test('a peer without others has no backlog', async (t) => {
+  t.test('a lone peer never builds up a send backlog', async (t) => {
     const gossip = alone({ sendBudgetBytes: 1_000, maxBacklogBytes: 2_000 })
     for (let i = 0; i < 100; i++) t.ok(gossip.set(`k${i}`, new Uint8Array(100), undefined, 1_000))
     t.equal(gossip.view.stats.pendingBytes, 0)
@@ -741,7 +741,7 @@ t.test('size limits and backpressure are enforced', async (t) => {
 })
 
 long('invalid messages are rejected', async (t) => {
-  t.test('on identified connections, a peer cannot impersonate another', async (t) => {
+  t.test('on authenticated connections, a peer cannot impersonate another', async (t) => {
     const cluster = new Cluster({ identified: true, udp: false })
     for (let i = 0; i < 3; i++) cluster.add().start(1, cluster.peers.slice(0, 1))
     cluster.run(2_000)
@@ -853,7 +853,7 @@ long('invalid messages are rejected', async (t) => {
   })
 })
 
-t.test('a stopped peer ignores input, and leave throws', async (t) => {
+t.test('a stopped peer ignores input, and leave() throws ERR_STOPPED', async (t) => {
   const gossip = new Gossip(defaultConfig, seededRandom(1))
   gossip.receive(Uint8Array.of(1, 2, 3), 'datagram', 'a:1', 1_000)
   gossip.tick(1_000)
@@ -922,7 +922,7 @@ function mutated(bytes: Uint8Array, other: Uint8Array, random: ReturnType<typeof
   }
 }
 
-t.test('Gossip has at most 32 public members, and duplicates none of view, seeds or connections', async (t) => {
+t.test('the Gossip class has at most 32 public members, and duplicates none from its sub-interfaces', async (t) => {
   const membersOf = (object: object): string[] =>
     [...Object.keys(object), ...Object.getOwnPropertyNames(Object.getPrototypeOf(object))].filter(
       (name) => name !== 'constructor',

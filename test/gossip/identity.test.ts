@@ -18,7 +18,7 @@ t.test("a peer's ring positions depend only on its name", async (t) => {
   t.not(a.positions[0], a.positions[1])
 })
 
-t.test('the two rings order peers differently', async (t) => {
+t.test('the two hash rings order peers differently', async (t) => {
   const order = (ring: 0 | 1): string[] =>
     Array.from({ length: 20 }, (_, i) => getIdentity(nameOf(i), 1))
       .sort((a, b) => a.positions[ring] - b.positions[ring])
@@ -26,7 +26,7 @@ t.test('the two rings order peers differently', async (t) => {
   t.not(order(0).join(), order(1).join())
 })
 
-t.test('isName accepts host:port addresses', async (t) => {
+t.test('isPeerName() accepts host:port addresses', async (t) => {
   for (const name of [
     '127.0.0.1:9000',
     'localhost:1',
@@ -38,7 +38,7 @@ t.test('isName accepts host:port addresses', async (t) => {
   }
 })
 
-t.test('isName rejects malformed addresses', async (t) => {
+t.test('isPeerName() rejects malformed addresses', async (t) => {
   const long = `${'a'.repeat(maxNameBytes)}:1`
   for (const name of [
     '',

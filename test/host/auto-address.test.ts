@@ -52,7 +52,7 @@ t.test('if interfaces cannot be listed, picks the source address of the route to
   t.equal(await findOwnAddress(deps), '127.0.0.1')
 })
 
-t.test('picks a local address that the seeds list, or else the source address of a route to them', async (t) => {
+t.test('picks a local address that is among the seeds, or else the one that routes to a seed', async (t) => {
   const cases: [string, string, ...Parameters<typeof search>][] = [
     ['listed by a name', '172.17.0.1', ['peers:9000'], { listed: ['10.0.0.9', '172.17.0.1'] }],
     ['listed by a function', '172.17.0.1', () => ['10.0.0.9:9000', '172.17.0.1:9000']],
@@ -71,7 +71,7 @@ t.test('picks a local address that the seeds list, or else the source address of
   for (const [name, address, ...given] of cases) t.equal(await search(...given).result(), address, name)
 })
 
-t.test('picks the source address of the route to the database if the queue lists no other machine', async (t) => {
+t.test("picks the address that routes to the queue's database if no remote peer is registered there", async (t) => {
   const find = (source: string | undefined, listed: string[], more?: Parameters<typeof search>[1]) => {
     const directory = { peers: async () => listed, localAddress: async () => source }
     const queue = new Queue('postgres://database', { directory } as unknown as Engine)
@@ -120,14 +120,14 @@ t.test('a peer that listens on all interfaces does not dial its other addresses'
 
 const network = 'the key of this test'
 
-t.test('address auto requires the network or tls option', async (t) => {
+t.test('address: auto requires the network or tls option', async (t) => {
   t.throws(() => new Telepathine(0, [], { address: 'auto' }), {
     code: 'ERR_OPTION',
     message: /requires network or tls/,
   })
 })
 
-t.test('an unsecured peer on a machine named auto uses that host name as its address', async (t) => {
+t.test('without network or tls, address: auto is taken literally on a machine whose host name is auto', async (t) => {
   t.capture(os, 'hostname', () => 'auto')
   t.equal(new Telepathine(9000, [], { address: 'auto' }).name, 'auto:9000')
 })
@@ -148,7 +148,7 @@ t.test('a certificate must be valid for the detected address', async (t) => {
   await t.rejects(peer.start().ready(), { code: 'ERR_OPTION', message: /not for 127\.0\.0\.1, which address auto/ })
 })
 
-t.test('a peer is not ready while a peer listed by its seed function rejects its network key', async (t) => {
+t.test('/readyz returns 503 while a peer returned by the seed function rejects the network key', async (t) => {
   const first = await new Telepathine(0, [], { network: 'the key of another cluster' }).start().ready()
   const second = await new Telepathine(0, () => [first.name], { address: 'auto', network, http: true }).start().ready()
   t.teardown(() => Promise.all([first.stop(), second.stop()]))

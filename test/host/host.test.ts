@@ -98,7 +98,7 @@ function scripted(snapshot?: string) {
 
 const parts = [Uint8Array.of(1)]
 
-t.test('starts an incarnation, joins through all seeds except itself, and returns its name', async (t) => {
+t.test('start() starts an incarnation and joins through every seed except the peer itself', async (t) => {
   const { host, taken, never, world } = scripted()
   t.ok(host.seeds.add(':9001', '127.0.0.1:9000'))
   t.notOk(host.seeds.add('localhost:9000', '127.0.0.1:9000'))
@@ -106,7 +106,7 @@ t.test('starts an incarnation, joins through all seeds except itself, and return
   t.strictSame(taken(), [`start 127.0.0.1:9000 ${world.clock.wall()}`, 'join 127.0.0.1:9001'])
 })
 
-t.test('effects are performed in order: links, messages, notices', async (t) => {
+t.test('the host updates connections first, then sends messages, then delivers notices', async (t) => {
   const { host, effects, taken, never } = scripted()
   effects.notices.push({ kind: 'drain' }, { kind: 'peer:start', peer: 'c:1' })
   effects.sends.push({ to: 'a:1', via: 'stream', parts }, { to: 'b:1', via: 'datagram', parts })
@@ -152,7 +152,7 @@ t.test('network input reaches the state machine, and its effects are performed i
   ])
 })
 
-t.test('a buffered frame is delivered before its connection closes or is replaced', async (t) => {
+t.test('a buffered frame is delivered before the host handles a closed or replaced connection', async (t) => {
   const { host, machine, taken, never, network } = scripted()
   await host.start(9000, never)
   const handlers = network.handlers!
@@ -185,7 +185,7 @@ t.test('no effects are performed when the state machine reports that an input ch
   t.strictSame(taken(), ['receive 1 datagram 10.0.0.1:5'])
 })
 
-t.test('a single timer tracks the next wake-up, and ticks immediately if that time has passed', async (t) => {
+t.test('the host ticks at the planned wake-up time, or immediately if that time has passed', async (t) => {
   const { host, machine, taken, never, world, network } = scripted()
   machine.wake = 100
   await host.start(9000, never)
@@ -206,7 +206,7 @@ t.test('a single timer tracks the next wake-up, and ticks immediately if that ti
   t.strictSame(taken(), ['linkUp a:1', 'up a:1', 'tick 500'])
 })
 
-t.test('a timer causes no full tick while the state machine is in idle mode', async (t) => {
+t.test('the wake-up timer skips the full tick while the state machine is in idle mode', async (t) => {
   const { host, machine, effects, taken, never, world } = scripted()
   machine.wake = 100
   await host.start(9000, never)
@@ -220,7 +220,7 @@ t.test('a timer causes no full tick while the state machine is in idle mode', as
   t.strictSame(taken(), ['tick 300'])
 })
 
-t.test('several commands in one event loop iteration cause one tick', async (t) => {
+t.test('several kick() calls in one event loop iteration cause one tick', async (t) => {
   const { host, taken, never, world } = scripted()
   host.kick()
   await host.start(9000, never)
@@ -230,7 +230,7 @@ t.test('several commands in one event loop iteration cause one tick', async (t) 
   t.strictSame(taken(), ['tick 0'])
 })
 
-t.test('stop sends the last changes, leaves and closes the transport, and then ignores all input', async (t) => {
+t.test('stop() sends the last changes, leaves the cluster and closes the transport', async (t) => {
   const { host, effects, machine, taken, never, world, network } = scripted()
   machine.wake = 50
   await host.start(9000, never)
@@ -269,7 +269,7 @@ t.test('a host that is stopped while it starts closes the transport', async (t) 
   t.strictSame(taken(), ['close'])
 })
 
-t.test('incarnations increase across stops and restarts, even if the clock is set back', async (t) => {
+t.test('incarnation numbers increase across restarts, even if the clock is set back', async (t) => {
   const file = `${t.testdir()}/snapshot.json`
   const incarnations: number[] = []
   for (const offset of [1_000, 500, 0]) {
@@ -290,7 +290,7 @@ t.test('incarnations increase across stops and restarts, even if the clock is se
   t.strictSame(incarnations, [1_000, 1_001, 1_002, 1_003, 1_004, 1_005])
 })
 
-t.test('a snapshot from a later release fails startup, and is left unchanged', async (t) => {
+t.test('startup fails on a snapshot file from a later release, and leaves the file unchanged', async (t) => {
   const text = '{"format":2,"release":"1.4.0"}'
   const file = `${t.testdir({ snapshot: text })}/snapshot`
   const { host, never, taken } = scripted(file)

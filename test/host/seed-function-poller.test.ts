@@ -21,7 +21,7 @@ function slow(world: World, addresses: string[]): SeedFunction {
 
 const departed = Array.from({ length: 20 }, (_, i) => `127.0.0.1:${7_000 + i}`)
 
-t.test('joined() waits for the keys of the peers that a slow seed function lists', async (t) => {
+t.test('joined() waits for the keys of the peers that a slow seed function returns', async (t) => {
   const world = new World()
   const others = await world.cluster(3)
   for (const other of others) other.set('key', other.name)
@@ -44,7 +44,7 @@ t.test('a peer that stops before its seed function has returned still hands off 
   t.equal(other.map('settings').get('mode'), 'night')
 })
 
-t.test('addresses that are no longer listed are not dialed, but their peers stay members', async (t) => {
+t.test('addresses that the seed function no longer returns are not dialed, but their peers stay members', async (t) => {
   const world = new World()
   const [other] = (await world.cluster(1)) as [Telepathine]
   let listed = [other.name, ':9000', ...departed]
@@ -62,53 +62,47 @@ t.test('addresses that are no longer listed are not dialed, but their peers stay
   t.strictSame(peer.livePeers(), [other.name])
 })
 
-t.test(
-  'a failing seed function keeps the previous list, and only the first failure in a row is reported',
-  async (t) => {
-    const failures: [() => unknown, RegExp][] = [
-      [
-        () => {
-          throw new Error('no registry')
-        },
-        /^the seed function failed: no registry$/,
-      ],
-      [() => Promise.reject(new Error('no registry')), /no registry/],
-      [() => undefined, /its result must be an array of addresses, got undefined/],
-      [() => ['10.0.0.1'], /host:port.* got "10\.0\.0\.1"/],
-      [() => new Promise(() => undefined), /no result within 30 s/],
-    ]
-    for (const [fail, message] of failures) {
-      const world = new World()
-      let answer = (): unknown => [':7000']
-      const { peer, dials, errors } = watched(world, () => answer() as string[])
-      await world.run(1_000)
-      answer = fail
-      await world.run(35_000)
-      dials.length = 0
-      await world.run(1_000)
-      t.strictSame(dials, ['127.0.0.1:7000'])
-      t.equal(errors.length, 1)
-      t.match(errors[0], message)
-      world.peer(7_001).start()
-      answer = () => [':7001']
-      await world.until(() => peer.livePeers().length === 1, 30_000)
-    }
-  },
-)
-
-t.test(
-  'a seed function that fails initially is retried soon, and an empty list lets the peer found a cluster',
-  async (t) => {
+t.test('a failing seed function keeps the previous list, and repeated failures are reported once', async (t) => {
+  const failures: [() => unknown, RegExp][] = [
+    [
+      () => {
+        throw new Error('no registry')
+      },
+      /^the seed function failed: no registry$/,
+    ],
+    [() => Promise.reject(new Error('no registry')), /no registry/],
+    [() => undefined, /its result must be an array of addresses, got undefined/],
+    [() => ['10.0.0.1'], /host:port.* got "10\.0\.0\.1"/],
+    [() => new Promise(() => undefined), /no result within 30 s/],
+  ]
+  for (const [fail, message] of failures) {
     const world = new World()
-    let calls = 0
-    const { peer } = watched(world, () => (++calls < 3 ? Promise.reject(new Error('no registry')) : []))
+    let answer = (): unknown => [':7000']
+    const { peer, dials, errors } = watched(world, () => answer() as string[])
     await world.run(1_000)
-    t.strictSame([calls, peer.isComplete], [3, false])
-    await world.run(500)
-    t.strictSame([peer.isComplete, peer.isFounder], [true, true])
-    await world.stop()
-  },
-)
+    answer = fail
+    await world.run(35_000)
+    dials.length = 0
+    await world.run(1_000)
+    t.strictSame(dials, ['127.0.0.1:7000'])
+    t.equal(errors.length, 1)
+    t.match(errors[0], message)
+    world.peer(7_001).start()
+    answer = () => [':7001']
+    await world.until(() => peer.livePeers().length === 1, 30_000)
+  }
+})
+
+t.test('a seed function that fails at startup is retried soon, and an empty result founds a new cluster', async (t) => {
+  const world = new World()
+  let calls = 0
+  const { peer } = watched(world, () => (++calls < 3 ? Promise.reject(new Error('no registry')) : []))
+  await world.run(1_000)
+  t.strictSame([calls, peer.isComplete], [3, false])
+  await world.run(500)
+  t.strictSame([peer.isComplete, peer.isFounder], [true, true])
+  await world.stop()
+})
 
 t.test('the seed function is called every five seconds while the peer is running', async (t) => {
   const world = new World()
@@ -123,7 +117,7 @@ t.test('the seed function is called every five seconds while the peer is running
   )
 })
 
-t.test('blocked TCP is reported for an address that a seed function lists', async (t) => {
+t.test('blocked TCP is reported for an address that a seed function returns', async (t) => {
   const service = new Service(0, 1)
   service.add(() => service.peers.map(({ name }) => name), 2)
   const rejections = new Set<string>()
@@ -134,7 +128,7 @@ t.test('blocked TCP is reported for an address that a seed function lists', asyn
   t.strictSame([...rejections], [`${service.peers[0]!.name} responds over UDP, but TCP does not get through`])
 })
 
-t.test('twenty dead addresses from addPeer share one dial per second, and one that returns is found', async (t) => {
+t.test('dead addPeer() addresses share one dial per second, and a peer that comes back is still found', async (t) => {
   const world = new World()
   const { peer, dials } = watched(world, [], { forgetAfterMS: 2_000 })
   for (const address of departed) peer.addPeer(address)

@@ -5,14 +5,14 @@ import { World } from '../../simulation/world/world.js'
 import { seeded } from '../fixtures/long.js'
 import { Service } from './fixtures/service.js'
 
-seeded('peers that start together with one seed name form one cluster', 20, async (t, seed) => {
+seeded('peers that start together with the same DNS name as their seed form one cluster', 20, async (t, seed) => {
   const service = new Service(8, seed)
   service.start(...service.peers.keys())
   await service.run(2_000)
   t.strictSame(new Set(service.sizes), new Set([8]), `seed ${seed}`)
 })
 
-t.test('two clusters merge once the seed name of one resolves to the peers of both', async (t) => {
+t.test('two clusters merge once the seed host name of one resolves to the peers of both', async (t) => {
   const service = new Service(2, 1)
   service.add('others:9000', 2)
   service.world.network.setName('others', [2, 3])
@@ -37,7 +37,7 @@ t.test('clusters that formed during a partition merge when it heals, even if DNS
   t.strictSame(service.sizes, [4, 4, 4, 4])
 })
 
-t.test('an address that is no longer listed is not dialed, but its peer stays a member', async (t) => {
+t.test('an address that is removed from DNS is no longer dialed, but its peer stays a member', async (t) => {
   const service = new Service(4, 1)
   service.start(0, 1, 2)
   await service.run(1_000)
@@ -50,7 +50,7 @@ t.test('an address that is no longer listed is not dialed, but its peer stays a 
   t.strictSame(service.sizes, [3, 3, 3, 1])
 })
 
-t.test('addressMap is applied to a seed name before the DNS lookup', async (t) => {
+t.test("addressMap is applied to a seed's host name before the DNS lookup", async (t) => {
   const service = new Service(2, 1, { addressMap: { peers: 'inside' } })
   service.list()
   service.world.network.setName('inside', [0, 1])
@@ -68,7 +68,7 @@ t.test('a stopped peer leaks no DNS lookup timer', async (t) => {
   t.strictSame(service.world.checker.violations, [])
 })
 
-t.test('a peer that reaches itself through its seed name does not report blocked TCP', async (t) => {
+t.test("a peer that reaches itself through a seed's host name does not report blocked TCP", async (t) => {
   const rejections: unknown[] = []
   for (let seed = 1; seed <= 20; seed++) {
     const service = new Service(2, seed)
@@ -81,7 +81,7 @@ t.test('a peer that reaches itself through its seed name does not report blocked
   t.strictSame(rejections, [])
 })
 
-t.test('blocked TCP is reported for a seed name that also resolves to the peer itself', async (t) => {
+t.test('blocked TCP is reported for a seed host name that also resolves to the peer itself', async (t) => {
   const service = new Service(2, 1)
   const addresses = new Set<string>()
   service.peers[1]!.peer.on('peer:rejected', ({ address, reason }) => addresses.add(`${address} ${reason}`))
@@ -91,7 +91,7 @@ t.test('blocked TCP is reported for a seed name that also resolves to the peer i
   t.strictSame([...addresses], ['peers:9000 responds over UDP, but TCP does not get through'])
 })
 
-t.test('a peer named by host name is treated as listed if the seed name has several addresses', async (t) => {
+t.test('a peer with a host name treats itself as a seed if the seed name resolves to several addresses', async (t) => {
   const listed = (hosts: string[]) =>
     new Promise((resolve) => {
       new SeedLookups({
@@ -122,7 +122,7 @@ t.test('a lone peer founds a cluster after 5 s if its seed is a host name, and s
   t.strictSame(founders(), [true, true])
 })
 
-t.test('peers that start together with a seed name have one founder', async (t) => {
+t.test('exactly one peer founds the cluster when several start together with a host name as their seed', async (t) => {
   for (const gapMs of [0, 30, 700]) {
     const service = new Service(4, 1)
     for (const at of [3, 1, 0, 2]) {
@@ -135,7 +135,7 @@ t.test('peers that start together with a seed name have one founder', async (t) 
   }
 })
 
-t.test('a seed that returns at a new IP address copies the cluster while dials to the old one hang', async (t) => {
+t.test('a seed that restarts at a new IP address gets the state while dials to the old address hang', async (t) => {
   for (let awayMs = 20_000; awayMs < 25_000; awayMs += 900) {
     const service = new Service(3, 1)
     const [, member, successor] = service.peers.map(({ peer }) => peer)

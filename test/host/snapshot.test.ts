@@ -11,7 +11,7 @@ function snapshotIn(dir: string, current: () => SnapshotContent = () => ({ incar
   return { world, file, errors, snapshot: new Snapshot(file, world.clock, current, (error) => errors.push(error)) }
 }
 
-t.test('reads what it wrote, and leaves no temporary file', async (t) => {
+t.test('load() returns the data that flush() wrote, and no temporary file is left', async (t) => {
   const dir = t.testdir()
   const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }
   const { snapshot } = snapshotIn(dir, () => memory)

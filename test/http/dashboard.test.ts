@@ -4,7 +4,7 @@ import t from 'tap'
 import { Dashboard } from '../../lib/http/dashboard.js'
 import { readPage } from '../../lib/http/page-files.js'
 
-t.test('the dashboard serves only web assets, and loads as undefined until it is built', async (t) => {
+t.test("the dashboard serves only web assets, and Dashboard.load() returns undefined if it isn't built", async (t) => {
   const folder = t.testdir()
   t.equal(await Dashboard.load(() => readPage(join(folder, 'nowhere'))), undefined)
   t.equal(await Dashboard.load(() => readPage(folder)), undefined)

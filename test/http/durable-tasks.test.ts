@@ -9,7 +9,7 @@ const post = (json: unknown, headers: Readonly<Record<string, string>> = {}) => 
   headers: { prefer: 'respond-async', ...headers },
 })
 
-t.test('a task with respond-async is stored if its service is durable', async (t) => {
+t.test('a request with Prefer: respond-async is stored as a job if its service is durable', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('double', (n: number) => 2 * n, { durable: true })
   work.serve('plain', (n: number) => n)
@@ -41,7 +41,7 @@ t.test('a pending job reports its progress and can be cancelled', async (t) => {
   t.match(await ask(peer, `/jobs/${token}`, { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('a durable task without a worker is stored once per idempotency key', async (t) => {
+t.test('durable requests with the same idempotency key create one job, even without a worker', async (t) => {
   const { peer, work } = await queued(t)
   const headers = { 'x-telepathine-durable': 'true', 'idempotency-key': 'k' }
   const one = await ask(peer, '/jobs/later', post(1, headers))
@@ -93,7 +93,7 @@ t.test('dead letters can be listed and retried', async (t) => {
   t.match(await ask(peer, `/jobs/${token}`, { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('queue-related headers make a task durable, even without respond-async', async (t) => {
+t.test('headers for durability, delay or attempts create a job, even without Prefer: respond-async', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('job', (n: number) => n + 1, { durable: true })
   const delay = { 'x-telepathine-delay-ms': '3600000' }
@@ -141,7 +141,7 @@ t.test('headers that have no effect cause a warning, and the task still runs', a
   })
 })
 
-t.test('an unknown or expired token returns 404', async (t) => {
+t.test('an unknown or expired job ID returns 404', async (t) => {
   const { peer, work } = await queued(t, {}, { keep: 1_000 })
   const token = await work.enqueue('job', 1)
   t.match(await ask(peer, `/jobs/${token}`), { status: 202 })
@@ -159,7 +159,7 @@ t.test('an unknown or expired token returns 404', async (t) => {
   }
 })
 
-t.test('invalid headers and durable tasks without a queue return 400', async (t) => {
+t.test('a durable request returns 400 if its headers are invalid or the peer has no queue', async (t) => {
   const { peer } = await queued(t)
   for (const [header, value] of [
     ['x-telepathine-delay-ms', '-1'],

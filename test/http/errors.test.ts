@@ -56,7 +56,7 @@ t.test('ERR_VALUE from a handler maps to status 422', async (t) => {
   t.match(refusal, { status: 422, code: 'ERR_HANDLER', message: 'no' })
 })
 
-t.test('the response names a lost worker, and sets Retry-After for a busy one', async (t) => {
+t.test('the response names a worker that was lost, and has a Retry-After header if the worker is busy', async (t) => {
   const lost = toHTTPError(new CallError('ERR_PEER_LOST', 'gone', { peer: 'b:1', maybeExecuted: true }))
   t.match(lost, { status: 502, body: { peer: 'b:1', maybeExecuted: true } })
   t.strictSame(toHTTPError(new CallError('ERR_BUSY', 'x', { retryAfterMs: 2_500 })).headers, { 'retry-after': '3' })
@@ -69,14 +69,14 @@ t.test('errors without a code map to 500 without details, and HTTP errors pass t
   t.equal(toHTTPError(refusal), refusal)
 })
 
-t.test('a request that may have run gets 502 instead of a status that invites a retry', async (t) => {
+t.test('a call that may have executed returns 502, so that clients do not retry it', async (t) => {
   for (const code of ['ERR_STOPPED', 'ERR_DRAINING', 'ERR_OVERLOAD', 'ERR_BUSY', 'ERR_NO_WORKER'] as const) {
     const { status, headers, body } = toHTTPError(new CallError(code, 'x', { maybeExecuted: true }))
     t.strictSame([status, headers, body], [502, {}, { code, message: 'x', maybeExecuted: true }])
   }
 })
 
-t.test('ERR_QUEUE maps to 503 only if no part of the request was sent', async (t) => {
+t.test('ERR_QUEUE maps to 503 only if the operation certainly did not execute, and to 502 otherwise', async (t) => {
   const unsent = Object.assign(new TelepathineError('ERR_QUEUE', 'x'), { maybeExecuted: false })
   t.equal(toHTTPError(unsent).status, 503)
   t.match(toHTTPError(new TelepathineError('ERR_QUEUE', 'x')), { status: 502, code: 'ERR_QUEUE' })

@@ -59,7 +59,7 @@ t.test('reads plain and chunked JSON bodies, and rejects invalid, oversized and 
   t.match(await ask(echo, '/x', { method: 'POST', headers: gzip, body: '1' }), { status: 415 })
 })
 
-t.test('an unknown route, method, host or request target each gets its own status code', async (t) => {
+t.test('an unknown route returns 404, a wrong method 405, a foreign host 403, and an invalid target 400', async (t) => {
   const gateway = await gatewayFor(t, {})
   const error = { code: 'ERR_KEY', message: 'there is no route /y' }
   t.match(await ask(gateway, '/y'), { status: 404, json: { error } })
@@ -112,7 +112,7 @@ t.test("a completed response does not abort the request's signal", async (t) => 
   t.strictSame(await aborted, [false])
 })
 
-t.test('at 512 connections, a new one evicts an idle one, or is rejected if none is idle', async (t) => {
+t.test('at the limit of 512 connections, a new connection replaces an idle one or is rejected', async (t) => {
   const { server, port } = await gatewayFor(t, { method: 'GET' })
   const accepted: Socket[] = []
   const open = async (request: string): Promise<Socket> => {
@@ -245,7 +245,7 @@ async function raw(port: number, text: string): Promise<string> {
   return answer
 }
 
-t.test('only health check routes accept an unknown or missing Host header', async (t) => {
+t.test('only routes marked anyHost, such as health checks, accept an unknown or missing Host header', async (t) => {
   const { port } = await gatewayFor(t, { method: 'GET', anyHost: true })
   t.match(await raw(port, 'GET /x HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 204/)
   t.match(await raw(port, 'GET /x HTTP/1.1\r\nHost: balancer.example\r\nConnection: close\r\n\r\n'), /^HTTP\/1\.1 204/)

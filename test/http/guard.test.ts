@@ -75,7 +75,7 @@ t.test('cross-origin requests are rejected', async (t) => {
   }
 })
 
-t.test('origins whose host is in the pages option are allowed on any port, except for localhost', async (t) => {
+t.test('origins listed in the pages option are allowed on any port, except for localhost', async (t) => {
   const guard = new Guard({ ...local, pages: ['proxy.example', 'localhost'] })
   const host = 'peer.example'
   for (const origin of ['https://proxy.example', 'http://Proxy.example:8080']) {
@@ -90,12 +90,12 @@ t.test('origins whose host is in the pages option are allowed on any port, excep
   }
 })
 
-t.test('a peer on loopback without a token is writable', async (t) => {
+t.test('a peer on loopback accepts writes if no token is configured', async (t) => {
   const guard = new Guard(local)
   for (const route of [reading, writing]) t.doesNotThrow(() => guard.checkAccess(asking({}), route))
 })
 
-t.test('a peer on a non-loopback address without a token is read-only', async (t) => {
+t.test('a peer on a non-loopback address is read-only if no token is configured', async (t) => {
   const guard = new Guard({ ...local, isLocal: false })
   t.doesNotThrow(() => guard.checkAccess(asking({}), reading))
   const refused = { status: 401, headers: { 'www-authenticate': 'Bearer' } }
@@ -107,7 +107,7 @@ t.test('a peer on a non-loopback address without a token is read-only', async (t
   }
 })
 
-t.test('writes require the token, and so do reads if the peer is private', async (t) => {
+t.test('a configured token is required for writes, and also for reads with the private option', async (t) => {
   for (const isLocal of [true, false]) {
     const guard = new Guard({ ...local, token: 'a long secret'.replaceAll(' ', '-'), isLocal })
     const authorization = 'Bearer a-long-secret'
@@ -144,7 +144,7 @@ t.test('quotes around a token are ignored', async (t) => {
   }
 })
 
-t.test('quotes are part of the token if it would be too short without them', async (t) => {
+t.test('quotes around a token are kept if the token would be too short without them', async (t) => {
   const guard = new Guard({ ...local, token: '"secret"' })
   t.doesNotThrow(() => guard.checkAccess(asking({ authorization: 'Bearer "secret"' }), writing))
   t.match(

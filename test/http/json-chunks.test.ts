@@ -24,7 +24,7 @@ async function answering(t: Test, pieces: () => JSONChunks) {
   return { port: (server.address() as AddressInfo).port, answers }
 }
 
-t.test("streamed fragments add up to the value's JSON, with keys in object property order", async () => {
+t.test('the concatenated chunks equal the output of toJSON(), including the key order', async () => {
   const odd = fc.constantFrom('0', '-0', '01', '1.0', '4294967294', '4294967295', '__proto__', 'toJSON', '\ud800')
   const name = fc.oneof(odd, fc.string(), fc.nat().map(String))
   const item = fc.anything({ withBigInt: true, withMap: true, withTypedArray: true, withDate: true, maxDepth: 1 })
@@ -42,7 +42,7 @@ t.test("streamed fragments add up to the value's JSON, with keys in object prope
   )
 })
 
-t.test('a large response is spread across event loop iterations, even while it emits no output', async (t) => {
+t.test('streaming a large list yields to the event loop, even while items are being skipped', async (t) => {
   const perTurn: number[] = []
   let count = 0
   function* items(): Iterable<string | undefined> {
@@ -102,7 +102,7 @@ t.test('routes stream large lists with chunked encoding, and send small ones in 
   }
 })
 
-t.test('walkKeys() terminates and yields each surviving key once, even if keys change meanwhile', async (t) => {
+t.test('walkKeys() yields each remaining key once and terminates, even if keys change during iteration', async (t) => {
   const peer = await served(t)
   const keys = ['\0first', ...Array.from({ length: 20 }, (_, i) => `key ${i}`)]
   for (const key of keys) peer.set(key, 1)

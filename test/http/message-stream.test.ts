@@ -64,7 +64,7 @@ t.test("messages beyond a slow client's maximum backlog are dropped and counted"
   t.match(types.at(-1), { type: 'chunk', value: 'last' })
 })
 
-t.test('an idle stream sends keep-alive data every 15 s', async (t) => {
+t.test('an idle stream periodically sends keep-alive data, until it ends', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   t.teardown(() => clock.restore())
   for (const [accept, ping] of [
@@ -91,7 +91,7 @@ t.test('drained() resolves when the client disconnects', async (t) => {
 })
 
 for (const ending of ['goes idle', 'ends'] as const) {
-  t.test(`dropped messages are reported if the stream then ${ending}`, async (t) => {
+  t.test(`the client is told how many messages were dropped, even if the stream then ${ending}`, async (t) => {
     const { stream, answer } = await streamTo(t, 'application/x-ndjson')
     for (let n = 0; n < 40; n++) stream.write('chunk', { value: 'x'.repeat(1 << 20) })
     if (ending === 'ends') stream.end()

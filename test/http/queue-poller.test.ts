@@ -36,7 +36,7 @@ t.test('all callers share at most one engine query per second', async (t) => {
   t.strictSame(await later, info(2))
 })
 
-t.test('callers wait at most a second for a response, and a pending query is not duplicated', async (t) => {
+t.test('callers wait at most a second for the engine, and no new query starts while one is pending', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   pass(1_000)
@@ -53,7 +53,7 @@ t.test('callers wait at most a second for a response, and a pending query is not
   t.equal(answers.length, 2)
 })
 
-t.test('a slow engine spends at most a tenth of the time on these queries', async (t) => {
+t.test('polling slows down so that a slow engine spends at most a tenth of its time on these queries', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   pass(500)

@@ -20,7 +20,7 @@ t.test('a result is kept under a random token until it is removed', async (t) =>
   results.close()
 })
 
-t.test('beyond 1,000 results, the oldest finished one is evicted, but never a pending task', async (t) => {
+t.test('at the limit of 1,000 results, the oldest finished result is evicted, but never a pending one', async (t) => {
   const results = new AsyncResults()
   const all = Array.from({ length: 1_000 }, () => results.add(() => undefined))
   t.throws(() => results.add(() => undefined), { code: 'ERR_OVERLOAD' })
@@ -35,7 +35,7 @@ t.test('beyond 1,000 results, the oldest finished one is evicted, but never a pe
   results.close()
 })
 
-t.test('beyond 64 MiB, the oldest results are evicted', async (t) => {
+t.test('the oldest results are evicted when their total size exceeds 64 MiB', async (t) => {
   const results = new AsyncResults()
   const text = 'x'.repeat(30 << 20)
   const all = Array.from({ length: 3 }, () => results.add(() => undefined))

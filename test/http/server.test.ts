@@ -6,7 +6,7 @@ import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { ask, follow, served } from './fixtures/ask.js'
 
-t.test("any peer's keys can be read, and the responding peer's keys can be written", async (t) => {
+t.test("/state can read any peer's keys, and write the keys of the peer that handles the request", async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   t.match(await ask(a, '/state/a%2Fb', { method: 'PUT', json: { n: 1 } }), { status: 204 })
@@ -29,7 +29,7 @@ t.test("any peer's keys can be read, and the responding peer's keys can be writt
   t.match(await ask(a, '/state/a/b', { method: 'DELETE' }), { status: 404 })
 })
 
-t.test("events can be sent and streamed, including the responding peer's own events", async (t) => {
+t.test('/events sends events, and streams both local and remote events', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const events = follow(t, b, '/events?hear=order:*&know=**', 'application/x-ndjson')
@@ -101,7 +101,7 @@ t.test('at most 128 event streams can be open, and none of them causes a warning
   t.strictSame(warnings, [])
 })
 
-t.test('patterns that are empty or too expensive to match are rejected', async (t) => {
+t.test('/events rejects patterns that are empty or too expensive to match', async (t) => {
   const a = await served(t)
   for (const query of ['hear=', 'hear=**:a:**:b:**', `know=${'x'.repeat(2_000)}`, 'hear=a&'.repeat(17)]) {
     t.match(await ask(a, `/events?${query}`), { status: 400 }, query.slice(0, 20))
@@ -142,7 +142,7 @@ t.test('/peers, the plain status page and /readyz reflect which peers are up', a
   t.match((await ask(a, '/')).text, /0 active connections/)
 })
 
-t.test('writes require the token, and a peer with HTTP disabled does not respond', async (t) => {
+t.test('writes require the HTTP token, and a peer with HTTP disabled does not respond', async (t) => {
   const guarded = await served(t, { http: { token: 'long-secret' } })
   t.match(await ask(guarded, '/state/x', { method: 'PUT', json: 1 }), { status: 401 })
   const authorization = 'Bearer long-secret'
@@ -151,7 +151,7 @@ t.test('writes require the token, and a peer with HTTP disabled does not respond
   await t.rejects(ask(silent, '/peers'))
 })
 
-t.test("the original library's /hello route requires the legacy option", async (t) => {
+t.test('the /hello route is available only with the http.legacy option', async (t) => {
   const a = await served(t)
   t.match(await ask(a, '/hello/10.0.0.9/99', { method: 'POST', json: {} }), { status: 404 })
   const old = await served(t, { http: { legacy: true } })
@@ -199,7 +199,7 @@ t.test('a HEAD request for a stream finishes, and the connection serves the next
   t.match(text, /^HTTP\/1\.1 200[^]*text\/event-stream[^]*HTTP\/1\.1 200/)
 })
 
-t.test('health checks respond to OPTIONS without a Host header, as HAProxy sends it', async (t) => {
+t.test("health checks accept HAProxy's OPTIONS request, which has no Host header", async (t) => {
   const peer = await served(t)
   const statusOf = async (path: string): Promise<string | undefined> => {
     const socket = connect(peer.port, '127.0.0.1').setEncoding('utf8')
@@ -225,7 +225,7 @@ t.test('a draining peer is not ready, but serves requests until it stops', async
   t.throws(() => peer.stop({ drainMS: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test('key versions start at 2, regardless of internal entries in the log', async (t) => {
+t.test("/state numbers a peer's first key as version 2, regardless of the library's internal writes", async (t) => {
   const peer = await served(t)
   peer.set('first', 1)
   peer.set('second', 2)

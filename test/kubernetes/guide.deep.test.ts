@@ -12,19 +12,15 @@ const missing = missingPrerequisite()
 const skip = missing !== undefined && `LEFT OUT: ${missing}; run .ci/deep kubernetes as root`
 
 t.setTimeout(fileTimeoutMs)
-t.test(
-  'the manifests in docs/machines.md pass the operations scenarios',
-  { skip, timeout: fileTimeoutMs },
-  async (t) => {
-    const logs = join(projectRoot, '.tap/logs/kubernetes')
-    rmSync(logs, { recursive: true, force: true })
-    mkdirSync(logs, { recursive: true })
-    const release = await releasedPackage(releases.at(-1)!.commit)
-    const pattern = process.env['KUBERNETES_SCENARIOS'] ?? ''
-    const [command, ...args] = sandboxed(
-      [process.execPath, ...loaderFlags, join(import.meta.dirname, 'scenarios.ts'), logs, release, pattern],
-      { ...testEnv, TAP_TIMEOUT: String(fileTimeoutMs / 1_000) },
-    )
-    await t.spawn(command, args, { timeout: fileTimeoutMs }, 'on Kubernetes')
-  },
-)
+t.test('the documented manifests handle rollouts, outages and scaling', { skip, timeout: fileTimeoutMs }, async (t) => {
+  const logs = join(projectRoot, '.tap/logs/kubernetes')
+  rmSync(logs, { recursive: true, force: true })
+  mkdirSync(logs, { recursive: true })
+  const release = await releasedPackage(releases.at(-1)!.commit)
+  const pattern = process.env['KUBERNETES_SCENARIOS'] ?? ''
+  const [command, ...args] = sandboxed(
+    [process.execPath, ...loaderFlags, join(import.meta.dirname, 'scenarios.ts'), logs, release, pattern],
+    { ...testEnv, TAP_TIMEOUT: String(fileTimeoutMs / 1_000) },
+  )
+  await t.spawn(command, args, { timeout: fileTimeoutMs }, 'on Kubernetes')
+})

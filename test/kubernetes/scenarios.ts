@@ -26,7 +26,7 @@ await buildImages(release)
 await startControlPlane()
 
 await scenario(
-  'a lone pod that was rejected in its first 30 s recovers',
+  'a lone pod recovers after a misconfigured pod rejects it in its first 30 s',
   // The rejection has to happen within 30 s, so this scenario runs before the others and without a DNS cache.
   { namespace: 'young', manifest: manifests.single, cachesDns: false },
   async (t, app) => {
@@ -44,7 +44,7 @@ await scenario(
 t.jobs = 4
 
 scenario(
-  'a lone pod recovers after two misconfigured pods outvote it',
+  'a lone pod recovers after two pods with a wrong network key make it unready',
   { namespace: 'outvoted', manifest: manifests.single },
   async (t, app) => {
     const healthy = app.running[0]!
@@ -66,25 +66,21 @@ for (const [namespace, who, manifest] of [
   ['wrong-key', 'three pods', manifests.deployment],
   ['wrong-key-single', 'an established lone pod', manifests.single],
 ] as const) {
-  scenario(
-    `deploying and rolling back a wrong network key does not affect ${who}`,
-    { namespace, manifest },
-    async (t, app) => {
-      const healthy = app.running
-      await until(() => healthy.every(({ ageMs }) => ageMs > establishedMs))
-      await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
-      await until(() => app.running.length > healthy.length)
-      const misconfigured = app.running.at(-1)!
-      await until(() => misconfigured.hasStarted)
-      await sleep(faultMs)
-      await app.kubectl('rollout undo deployment/my-app')
-      await app.rolledOut()
-      t.strictSame(namesOf(app.serving), namesOf(healthy), 'no healthy pod was replaced')
-      t.strictSame(namesOf(healthy.filter(({ lostReadiness }) => lostReadiness)), [], 'they stayed ready')
-      t.notOk(misconfigured.wasReady, 'the new pod was never ready')
-      t.match(misconfigured.output, /network key/, 'its log says why')
-    },
-  )
+  scenario(`rolling back a wrong network key does not affect ${who}`, { namespace, manifest }, async (t, app) => {
+    const healthy = app.running
+    await until(() => healthy.every(({ ageMs }) => ageMs > establishedMs))
+    await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
+    await until(() => app.running.length > healthy.length)
+    const misconfigured = app.running.at(-1)!
+    await until(() => misconfigured.hasStarted)
+    await sleep(faultMs)
+    await app.kubectl('rollout undo deployment/my-app')
+    await app.rolledOut()
+    t.strictSame(namesOf(app.serving), namesOf(healthy), 'no healthy pod was replaced')
+    t.strictSame(namesOf(healthy.filter(({ lostReadiness }) => lostReadiness)), [], 'they stayed ready')
+    t.notOk(misconfigured.wasReady, 'the new pod was never ready')
+    t.match(misconfigured.output, /network key/, 'its log says why')
+  })
 }
 
 scenario(
@@ -157,7 +153,7 @@ scenario(
   },
 )
 
-scenario('shared data survives a migration to the StatefulSet', { namespace: 'migrate' }, async (t, app) => {
+scenario('shared data survives a move from a Deployment to a StatefulSet', { namespace: 'migrate' }, async (t, app) => {
   const old = app.running
   await app.apply(manifests.statefulSet)
   await until(() => app.serving.length === 6)

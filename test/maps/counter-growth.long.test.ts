@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 
-t.test('with counterHandoff, a process that exits before joining logs the share growth warning', async (t) => {
+t.test('with counterHandoff, a process that exits before joining still warns about growing shares', async (t) => {
   const path = await scriptFile(
     t,
     `import { Telepathine } from '${entryPointUrl('telepathine')}'

@@ -42,7 +42,7 @@ async function restartUntilWarned(
 }
 
 for (const persistShared of [false, 'data'] as const) {
-  t.test(`restarts cause a warning that names the option (persistShared: ${persistShared})`, async (t) => {
+  t.test(`the warning about leftover shares suggests counterHandoff (persistShared: ${persistShared})`, async (t) => {
     const cluster = await start(2, { persistShared })
     t.equal(await restartUntilWarned(cluster), persistShared ? 7 : 8, 'the limit allows 26')
     t.equal(cluster.warnings.length, 2, 'one from each peer')
@@ -69,7 +69,7 @@ t.test('with counterHandoff, one share per peer causes no warning, even when it 
   t.strictSame(warnings, [])
 })
 
-t.test('with counterHandoff, the spare shares after scaling down cause no warning', async (t) => {
+t.test('with counterHandoff, the unused shares left after scaling down cause no warning', async (t) => {
   const { sim, warnings } = await start(8, { counterHandoff: true })
   for (const peer of sim.peers) addToAll(peer, 30)
   for (const peer of sim.peers.slice(1)) await peer.stop()
@@ -78,7 +78,7 @@ t.test('with counterHandoff, the spare shares after scaling down cause no warnin
   t.strictSame(warnings, [])
 })
 
-t.test('the shares of running peers cause a warning only once half of the limit is used', async (t) => {
+t.test('the shares of running peers cause a warning only once half of maxSharedBytes is used', async (t) => {
   const { sim, warnings } = await start(8)
   for (const peer of sim.peers) addToAll(peer, 30)
   await sim.run(checkMs)
@@ -100,7 +100,7 @@ t.test('with counterHandoff, peers that join together cause no warning', async (
 })
 
 for (const counterHandoff of [false, true]) {
-  t.test(`peers that never increment don't hide share growth (counterHandoff: ${counterHandoff})`, async (t) => {
+  t.test(`peers that never increment do not suppress the warning (counterHandoff: ${counterHandoff})`, async (t) => {
     const cluster = await start(14, { counterHandoff })
     cluster.sim.peers[0]!.map('large').set('key', 'x'.repeat(maxSharedBytes / 2))
     t.equal(await restartUntilWarned(cluster, { addsAt: 'ready' }), 7, 'the limit allows 13')
@@ -108,7 +108,7 @@ for (const counterHandoff of [false, true]) {
     t.ok(cluster.warnings.every((line) => remedies.test(line)))
   })
 
-  t.test(`a short-lived process that stops before joining is warned (counterHandoff: ${counterHandoff})`, async (t) => {
+  t.test(`a process that stops before joining still warns (counterHandoff: ${counterHandoff})`, async (t) => {
     const { sim, warnings } = await start(2, { counterHandoff, persistShared: 'data' })
     await Promise.all(sim.peers.map((peer) => peer.stop()))
     let runs = 0
@@ -132,7 +132,7 @@ t.test('with counterHandoff, the warning says when this process called add() bef
   t.notMatch(cluster.warnings.join(), /enable the/)
 })
 
-t.test('with counterHandoff, the warning lists the other causes if this process waited for the join', async (t) => {
+t.test('with counterHandoff, the warning suggests other causes if add() was called after joining', async (t) => {
   const cluster = await start(2, { counterHandoff: true })
   await restartUntilWarned(cluster, { crashes: true })
   t.equal(cluster.warnings.length, 2)
@@ -140,7 +140,7 @@ t.test('with counterHandoff, the warning lists the other causes if this process 
     t.match(line, /although counterHandoff is on: .*exit without stop\(\).*shared\.md\)/)
 })
 
-t.test('a constant number of shares causes a warning once maps push usage to half of the limit', async (t) => {
+t.test('a constant number of shares causes a warning once maps push usage to half of maxSharedBytes', async (t) => {
   const { sim, warnings } = await start(8)
   for (const peer of sim.peers) addToAll(peer)
   await sim.run(checkMs)
@@ -150,7 +150,7 @@ t.test('a constant number of shares causes a warning once maps push usage to hal
   t.equal(warnings.length, 8)
 })
 
-t.test('with counterHandoff, a lone short-lived process is warned as soon as it has joined', async (t) => {
+t.test('with counterHandoff, a lone short-lived process logs the warning as soon as it has joined', async (t) => {
   const { sim, warnings } = await start(1, { counterHandoff: true, persistShared: 'data' })
   let runs = 0
   for (; warnings.length === 0 && runs < 12; runs++) {
@@ -161,7 +161,7 @@ t.test('with counterHandoff, a lone short-lived process is warned as soon as it 
   t.equal(runs, 8)
 })
 
-t.test('the warning is logged once, and counted every two minutes until the shares are deleted', async (t) => {
+t.test('the warning is logged once, but counted as a problem until the shares are deleted', async (t) => {
   const { sim, warnings } = await start(2)
   const peer = sim.peers[0]!
   const counted = sinon.spy(getPeerPort(peer).problems, 'recordReport')

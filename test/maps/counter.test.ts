@@ -44,7 +44,7 @@ t.test('a counter sums the increments of all peers, including departed ones', as
   await world.stop()
 })
 
-long('at 100,000 shares, a counter rejects new processes but keeps working for existing ones', async (t) => {
+long('at 100,000 shares, add() throws in a new process, but works in processes that have a share', async (t) => {
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   a.counter('served').add()
@@ -107,7 +107,7 @@ t.test('a deleted counter reads 0 everywhere, and counts up from 0 again', async
   await world.stop()
 })
 
-t.test('a counter with many shares keeps its exact sum, even after its handle is garbage-collected', async (t) => {
+t.test('a counter with many shares keeps its exact sum, even after its object is garbage-collected', async (t) => {
   const peer = new Telepathine(0)
   const { tables } = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   const table = tables.create('C', 'sum')

@@ -27,7 +27,7 @@ async function survivors(handles: readonly WeakRef<{ name: string }>[]): Promise
   return handles.flatMap((handle) => handle.deref()?.name ?? [])
 }
 
-t.test('reads, rejected writes and removed listeners leak no handles or tables', async (t) => {
+t.test('reads, rejected writes and removed listeners leak no map, counter or presence objects', async (t) => {
   const peer = new Telepathine(0)
   const removals: ((emitter: EventEmitter, event: string) => unknown)[] = [
     (emitter, event) => emitter.on(event, ignore).off(event, ignore),
@@ -69,7 +69,7 @@ t.test('reads, rejected writes and removed listeners leak no handles or tables',
   t.strictSame(tablesOf(peer), [])
 })
 
-t.test('listeners, watchers, entries and settings survive when the application drops the handle', async (t) => {
+t.test('listeners, entries and settings survive when the application drops a shared object', async (t) => {
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const ways = ['on', 'addListener', 'prependListener', 'once', 'prependOnceListener'] as const
@@ -103,7 +103,7 @@ t.test('listeners, watchers, entries and settings survive when the application d
   await world.stop()
 })
 
-t.test('a dropped handle is garbage-collected even if its map or counter has entries', async (t) => {
+t.test('an unreferenced map or counter object is garbage-collected even if it has entries', async (t) => {
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const handles = [
@@ -146,7 +146,7 @@ t.test('a dropped handle is garbage-collected even if its map or counter has ent
   await world.stop()
 })
 
-t.test('a map is freed when its last tombstone expires, and a retained handle keeps working', async (t) => {
+t.test("a map's storage is freed when its last tombstone expires, and existing references keep working", async (t) => {
   const world = new World()
   const [peer] = (await world.cluster(1)) as [Telepathine]
   const held = peer.map('held', { deletionMS: 10_000 })
@@ -167,7 +167,7 @@ t.test('a map is freed when its last tombstone expires, and a retained handle ke
   await world.stop()
 })
 
-t.test('a write to a freed map wins over a forgotten deletion from a clock that is years ahead', async (t) => {
+t.test('a write outranks an expired tombstone from a clock years ahead, even after the map is freed', async (t) => {
   const world = new World()
   const [peer] = (await world.cluster(1)) as [Telepathine]
   const ahead = world.peer(0, [peer.name], { clock: { ...world.clock, wall: () => world.clock.wall() + 1e11 } })
@@ -186,7 +186,7 @@ t.test('a write to a freed map wins over a forgotten deletion from a clock that 
   await world.stop()
 })
 
-t.test('a map is freed when its last tombstone is evicted', async (t) => {
+t.test("a map's storage is freed when its last tombstone is evicted", async (t) => {
   const world = new World()
   const [peer] = (await world.cluster(1, { maxSharedBytes: 1 << 16 })) as [Telepathine]
   for (let i = 0; i < 100; i++) peer.map(`${i}`).set('k', 1, world.clock.wall() + 10)

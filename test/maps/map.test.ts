@@ -140,7 +140,7 @@ t.test('keys expire on all peers, and no earlier value reappears', async (t) => 
   await world.stop()
 })
 
-t.test('watch yields the changes that match, until the peer stops', async (t) => {
+t.test('watch() yields the changes that match its pattern, until the peer stops', async (t) => {
   const world = new World(5)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const found: SharedChange[] = []
@@ -230,7 +230,7 @@ t.test('the writer gets a change event with the written value for each of its ow
   await world.stop()
 })
 
-t.test('a map supports values, forEach and clear, and reports each deletion once', async (t) => {
+t.test('a map supports values(), forEach() and clear(), and emits one change event per deletion', async (t) => {
   const world = new World(1)
   const [first, second] = (await world.cluster(2)).map((peer) => peer.map<number>('m')) as [SharedMap, SharedMap]
   first.set('a', 1)
@@ -306,7 +306,7 @@ t.test('a value that expires in transit still replaces the previous value', asyn
   )
 })
 
-t.test('a map keeps its contents after stop(), and the next start reports the changes since then', async (t) => {
+t.test('a map keeps its contents after stop(), and emits the changes it missed after the next start()', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   for (const key of ['stays', 'goes']) a.map('m').set(key, 1)

@@ -69,37 +69,34 @@ t.test("a peer's entries are removed when it stops, and return when it restarts"
   await world.stop()
 })
 
-t.test(
-  "size matches the number of names in list(), even while a stopped peer's entries are being removed",
-  async (t) => {
-    const world = new World(3)
-    const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
-    const users = b.presence('users')
-    t.equal(users.size, 0)
-    // Use more entries than can be removed in one event loop iteration.
-    const count = thresholds.sliceSteps * 2 + 10
-    for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
-    const [first, second] = [users.track('u0'), users.track('u0')]
-    await world.until(() => users.list().size === count)
-    t.equal(users.size, count)
-    const sizes: number[] = []
-    users.once('leave', () => {
-      sizes.push(users.size)
-      const end = users.track(`u${count - 1}`)
-      sizes.push(users.size)
-      end()
-      sizes.push(users.size)
-    })
-    await world.settle(a.stop())
-    await world.run(50)
-    t.strictSame([...sizes, users.size], [1, 2, 1, 1])
-    first()
-    t.equal(users.size, 1)
-    second()
-    t.equal(users.size, 0)
-    await world.stop()
-  },
-)
+t.test("size matches the length of list(), even while a stopped peer's entries are being removed", async (t) => {
+  const world = new World(3)
+  const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  const users = b.presence('users')
+  t.equal(users.size, 0)
+  // Use more entries than can be removed in one event loop iteration.
+  const count = thresholds.sliceSteps * 2 + 10
+  for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
+  const [first, second] = [users.track('u0'), users.track('u0')]
+  await world.until(() => users.list().size === count)
+  t.equal(users.size, count)
+  const sizes: number[] = []
+  users.once('leave', () => {
+    sizes.push(users.size)
+    const end = users.track(`u${count - 1}`)
+    sizes.push(users.size)
+    end()
+    sizes.push(users.size)
+  })
+  await world.settle(a.stop())
+  await world.run(50)
+  t.strictSame([...sizes, users.size], [1, 2, 1, 1])
+  first()
+  t.equal(users.size, 1)
+  second()
+  t.equal(users.size, 0)
+  await world.stop()
+})
 
 long('removing an entry does not scan the other entries with the same name', async (t) => {
   const list = new World(1).peer().presence('room')

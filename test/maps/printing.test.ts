@@ -2,7 +2,7 @@ import { inspect } from 'node:util'
 import t from 'tap'
 import { World } from '../fixtures/world.js'
 
-t.test('a map, a counter and a presence list print their name and content', async (t) => {
+t.test('inspect() shows the name and contents of a map, a counter and a presence list', async (t) => {
   const peer = new World().peer(9_000)
   const [map, counter, presence] = [peer.map('flags'), peer.counter('visits'), peer.presence('online')]
   const printed = (): string[] => [map, counter, presence].map((each) => inspect(each, { breakLength: Infinity }))
@@ -21,7 +21,7 @@ t.test('a map, a counter and a presence list print their name and content', asyn
   )
 })
 
-t.test('a large map or list prints its first entries, and reads no others', async (t) => {
+t.test('inspect() reads and shows only the first entries of a large map or presence list', async (t) => {
   const peer = new World().peer()
   const [map, presence] = [peer.map('m'), peer.presence('p')]
   for (let i = 0; i < 250; i++) {
@@ -52,7 +52,7 @@ t.test('inspect() respects the depth option, as it does for a Map', async (t) =>
   t.match(inspect({ map }, { depth: null }), '{ a: { b: 1 } }')
 })
 
-t.test('a proxy, derived object or prototype of a shared object prints without throwing', async (t) => {
+t.test('inspect() does not throw for a proxy, derived object or prototype of a shared object', async (t) => {
   const peer = new World().peer()
   for (const each of [peer.map('m'), peer.counter('c'), peer.presence('p')]) {
     for (const other of [new Proxy(each, {}), Object.create(each), Object.getPrototypeOf(each)]) {

@@ -23,7 +23,7 @@ async function heal(sim: Simulation): Promise<void> {
   await sim.run(20_000)
 }
 
-t.test('setDefault sets a missing key on all peers, and leaves an existing value unchanged', async (t) => {
+t.test('setDefault() sets a missing key on all peers, and leaves an existing value unchanged', async (t) => {
   const { sim, of, read } = await cluster(2)
   const changes: unknown[] = []
   of(1).on('change', (...change) => changes.push(change))
@@ -34,7 +34,7 @@ t.test('setDefault sets a missing key on all peers, and leaves an existing value
   t.strictSame([read(), changes], [['first'], [['key', 'first', sim.peers[0]!.name, undefined]]])
 })
 
-t.test('setDefault sets a key that was deleted or has expired', async (t) => {
+t.test('setDefault() sets a key that was deleted or has expired', async (t) => {
   const { sim, of, read } = await cluster(2)
   sim.skewClock(0, 400 * dayMs)
   of(0).delete('key')
@@ -54,7 +54,7 @@ for (const [clock, skewOf] of Object.entries<(now: number) => number>({
   'years behind': () => -4_000 * dayMs,
   'at the start of 1970': (now) => -now,
 })) {
-  t.test(`a default loses to an unseen write or deletion from a peer whose clock is ${clock}`, async (t) => {
+  t.test(`setDefault() loses to a concurrent write or deletion from a peer whose clock is ${clock}`, async (t) => {
     const { sim, of, read } = await cluster(2)
     sim.skewClock(0, skewOf(sim.now()))
     sim.partition([0], [1])
@@ -67,7 +67,7 @@ for (const [clock, skewOf] of Object.entries<(now: number) => number>({
   })
 }
 
-long("a default for a deleted key loses to an unseen write, even if that writer's clock is behind", async (t) => {
+long("setDefault() on a deleted key loses to a concurrent write, even if that writer's clock is behind", async (t) => {
   const peers = 12
   const { sim, of } = await cluster(peers)
   const keys = Array.from({ length: 20 * peers }, (_, i) => `key ${i}`)
@@ -81,7 +81,7 @@ long("a default for a deleted key loses to an unseen write, even if that writer'
   t.strictSame(new Set(of(0).values()), new Set(['chosen']))
 })
 
-t.test("the earliest default wins, according to its writer's clock", async (t) => {
+t.test("the earliest of several concurrent setDefault() calls wins, according to the writers' clocks", async (t) => {
   const { sim, of, read } = await cluster(3)
   sim.partition([0], [1], [2])
   sim.skewClock(1, -2)
@@ -93,7 +93,7 @@ t.test("the earliest default wins, according to its writer's clock", async (t) =
   t.strictSame(read(), ['b'])
 })
 
-t.test('peers agree on one default for a deleted key, even if one address wrote two of the same size', async (t) => {
+t.test('peers converge if a peer sets different same-length defaults before and after a restart', async (t) => {
   const { sim, of, read } = await cluster(3)
   of(0).delete('key')
   await sim.run(1_000)
@@ -111,7 +111,7 @@ t.test('peers agree on one default for a deleted key, even if one address wrote 
   t.equal(read().length, 1)
 })
 
-t.test('a default persists if it is set after the peers have forgotten a deletion', async (t) => {
+t.test('setDefault() takes effect after the tombstone of an earlier deletion has expired', async (t) => {
   const { sim, of, read } = await cluster(2)
   of(0).delete('key')
   await sim.run(75_000)
@@ -120,7 +120,7 @@ t.test('a default persists if it is set after the peers have forgotten a deletio
   t.strictSame(read(), ['default'])
 })
 
-t.test('setDefault throws the same errors as set, even if the key already has a value', async (t) => {
+t.test('setDefault() throws the same errors as set(), even if the key already has a value', async (t) => {
   const { sim, of } = await cluster(1)
   of(0).set('key', 1)
   for (const key of ['key', 'other']) {
@@ -133,7 +133,7 @@ t.test('setDefault throws the same errors as set, even if the key already has a 
   t.strictSame([...of(0)], [['key', 1]])
 })
 
-t.test('a map grows and shrinks transparently during iteration, a join and key expiry', async (t) => {
+t.test('iterators and joining peers see the right entries while a map grows and shrinks', async (t) => {
   const { sim, of } = await cluster(2)
   const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, i) => from + i)
   for (const n of numbers(0, 20)) of(0).set(`${n}`, n, n < 5 ? sim.now() + 5_000 : undefined)
@@ -168,7 +168,7 @@ for (const [kind, perMs, write] of [
   })
 }
 
-t.test('a tie goes to the deletion, then the longer value, then the higher bytes, whoever wrote it', async (t) => {
+t.test('when timestamps tie, a deletion wins, then the longer value, then the value with higher bytes', async (t) => {
   const { sim, of, read } = await cluster(3)
   sim.skewClock(2, 400 * dayMs)
   for (const [winner, loser] of [

@@ -12,7 +12,7 @@ function withCounters(...names: string[]) {
   return { peer, shared, tables: [...shared.tables.peer.gossip.tables.ofKind('C')] }
 }
 
-t.test('counterCount reads no names, and counterNames() reads them lazily', async (t) => {
+t.test("counterCount does not read the counters' names, and counterNames() reads them lazily", async (t) => {
   const { peer, shared, tables } = withCounters('a', 'b', 'c')
   peer.map('no counter').set('x', 1)
   let reads = 0
@@ -47,7 +47,7 @@ t.test('an unknown counter has no value, and reading does not create it', async 
   t.equal(shared.counterCount, 1)
 })
 
-t.test('names that use nearly maxSharedBytes of memory cause a warning, but writes still succeed', async (t) => {
+t.test('a warning is logged if map and counter names use most of maxSharedBytes', async (t) => {
   const peer = new Telepathine(0, [], { maxSharedBytes: 1 << 20 })
   const add = (count: number) => async (): Promise<void> => {
     for (let i = 0; i < count; i++) peer.counter(`article ${i}`).add()

@@ -14,7 +14,7 @@ async function exposed(count: number): Promise<string[]> {
   return text.split('\n').filter((line) => line.startsWith('telepathine_'))
 }
 
-t.test('a host exports four series per entity type, and other peers export none', async (t) => {
+t.test('an entity host exports four series per entity type, and other peers export none', async (t) => {
   t.strictSame(await exposed(1), [
     'telepathine_entities_open{entity="type0"} 4',
     'telepathine_entity_calls_waiting{entity="type0"} 3',
@@ -24,7 +24,7 @@ t.test('a host exports four series per entity type, and other peers export none'
   t.strictSame(await exposed(0), [])
 })
 
-t.test('at most 64 entity types have their own label, and the rest share _other', async (t) => {
+t.test('at most 64 entity types have their own label value, and the rest are grouped under _other', async (t) => {
   const lines = await exposed(70)
   t.equal(lines.length, 4 * 65)
   t.ok(lines.includes('telepathine_entities_open{entity="_other"} 24'))

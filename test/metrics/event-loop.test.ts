@@ -21,7 +21,7 @@ const rounds = (n: number): Promise<void> =>
     immediate(n)
   })
 
-t.test('a blocked event loop appears in the highest quantile and stays in the totals', async (t) => {
+t.test('blocking the event loop raises the maximum delay metric, and the totals never decrease', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   const loop = new EventLoopMonitor()
   t.teardown(() => {
@@ -46,7 +46,7 @@ t.test('a blocked event loop appears in the highest quantile and stays in the to
   t.ok(active?.type === 'counter' && [...active.read()].every(([, seconds]) => seconds > 0.1))
 })
 
-t.test('a stall is recorded even if it occurs just before or just after the window rotates', async (t) => {
+t.test('a stall is recorded even if it occurs just before or after a new measurement window starts', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   t.teardown(() => clock.restore())
   for (const steps of [

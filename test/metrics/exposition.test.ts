@@ -122,7 +122,7 @@ t.test("metrics count a peer's writes, calls and traffic", async (t) => {
   t.equal(valueOf(here, 'app_failures_total', { app: 'a/b' }), 2)
 })
 
-t.test('metrics count a crashed peer as dead and failed', async (t) => {
+t.test('a crashed peer appears as a dead member and as a failed membership change in the metrics', async (t) => {
   const crew = await Crew.of(4)
   const families = everything(crew.peer(0))
   crew.sim.crash(3)
@@ -158,7 +158,7 @@ t.test('metrics count running and waiting calls, rejections by busy workers, and
   t.ok(ofWorkers(after, 'serves_total', { outcome: 'ERR_BUSY' }) >= 4)
 })
 
-t.test('at most 64 services and apps get their own label, and names may contain any character', async (t) => {
+t.test('at most 64 services or apps get their own label value, and names may contain any character', async (t) => {
   const crew = await Crew.of(2)
   const families = [
     ...everything(crew.peer(0)),
@@ -183,7 +183,7 @@ t.test('at most 64 services and apps get their own label, and names may contain 
   t.equal(valueOf(found, 'app_failures_total', { app: '_other' }), 136)
 })
 
-t.test('counters for losses, warnings and the outcomes of known services and apps start at 0', async (t) => {
+t.test('the counters for losses, warnings, known services and apps are exported as 0 before any event', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('mail', (isBad: boolean) => {
     if (isBad) throw new Error('no such mailbox')
@@ -205,7 +205,7 @@ t.test('counters for losses, warnings and the outcomes of known services and app
   t.equal(valueOf(apps, 'app_failures_total', { app: 'a/b' }), 0)
 })
 
-t.test('a restart keeps the creation time, which tells Grafana that the counters are not new', async (t) => {
+t.test('restarting a peer updates start_time_seconds but not creation_time_seconds', async (t) => {
   const crew = await Crew.of(1)
   const times = async () => {
     const found = await exposed(everything(crew.peer(0)))
@@ -221,7 +221,7 @@ t.test('a restart keeps the creation time, which tells Grafana that the counters
   t.ok(startedNow > started)
 })
 
-t.test('a loss with an unexpected code is exported too', async (t) => {
+t.test('losses_total also exports error codes that have no predefined series', async (t) => {
   const crew = await Crew.of(1)
   getPeerPort(crew.peer(0)).problems.recordReport({
     lossKind: 'files',
@@ -233,7 +233,7 @@ t.test('a loss with an unexpected code is exported too', async (t) => {
   t.equal(valueOf(await exposed(everything(crew.peer(0))), 'losses_total', { what: 'files', code: 'ERR_PORT' }), 3)
 })
 
-t.test('zero-valued series respect the 64-service limit and give way to services that are called', async (t) => {
+t.test('services that have been called take priority over unused ones for the 64 label values', async (t) => {
   const crew = await Crew.of(2)
   for (let i = 0; i < 100; i++) crew.work(1).serve(`service ${i}`, () => i)
   await crew.sim.run(100)

@@ -39,15 +39,15 @@ t.test('jobs are counted by service and state, omitting counts that the engine d
   )
 })
 
-t.test('queue_up is 0 and queue_jobs is absent if the engine does not respond', async (t) => {
+t.test('the queue_up metric is 0 and queue_jobs is absent if the queue engine does not respond', async (t) => {
   t.strictSame(await exposed(Promise.resolve(undefined)), new Map([['queue_up', 0]]))
 })
 
-t.test('queue_up and queue_jobs are absent without a queue', async (t) => {
+t.test('the queue_up and queue_jobs metrics are absent without a queue', async (t) => {
   t.strictSame(await exposed(undefined), new Map())
 })
 
-t.test('at most 64 services have their own label, and the rest share _other', async (t) => {
+t.test('at most 64 services have their own label value, and the rest are grouped under _other', async (t) => {
   const found = await exposed(
     Promise.resolve(
       Array.from({ length: 100 }, (_, i) => {

@@ -37,7 +37,7 @@ async function subscribed(peer: Telepathine, domain: string, count: number): Pro
   await work.stop()
 }
 
-t.test('a file reaches all subscribers of its domain unchanged', async (t) => {
+t.test('a broadcast file arrives unchanged at every agent that subscribed to its domain', async (t) => {
   const [a, b, c] = (await peers(t, 3)) as [Telepathine, Telepathine, Telepathine]
   const [from, to] = [await folder(t), await folder(t)]
   const bytes = Buffer.from(Array.from({ length: 300_000 }, (_, i) => i % 251))
@@ -67,7 +67,7 @@ t.test('a file reaches all subscribers of its domain unchanged', async (t) => {
   t.strictSame(await sender.broadcast_file('empty', { domain: 'nobody' }), { bytes: 0, delivered: [], missing: [] })
 })
 
-t.test('rejects destinations outside file_root, and invalid sizes', async (t) => {
+t.test('a subscriber rejects a file with an invalid size or a destination outside file_root', async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [to, outside] = [await folder(t), await folder(t)]
   await symlink(outside, join(to, 'link'))
@@ -107,7 +107,7 @@ t.test('rejects destinations outside file_root, and invalid sizes', async (t) =>
   await work.stop()
 })
 
-t.test('rejects invalid files, domains and subscriptions', async (t) => {
+t.test('broadcast_file() and subscribe_to_files() reject invalid arguments', async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const from = await folder(t)
   await writeFile(join(from, 'file'), '12345')
@@ -139,7 +139,7 @@ async function pair(t: Test, reader: FileReader) {
   return { sender: new Agent(a, { file_root: from }), receiver: b.name, from, work: new Dispatcher(a) }
 }
 
-t.test('delivers every file in a burst just before stop(), each with its own meta', async (t) => {
+t.test('delivers all files broadcast just before stop(), each with its own metadata', async (t) => {
   const metas: number[] = []
   const { sender } = await pair(t, (_, __, meta) => void metas.push((meta as { id: number }).id))
   const meta = { id: 0 }
@@ -157,7 +157,7 @@ t.test('files for the same destination arrive in broadcast order', async (t) => 
   t.strictSame(sizes, [1 << 20, 5])
 })
 
-t.test('reports a queued file that is rewritten, and sends the original part of one that grows', async (t) => {
+t.test('a file waiting to be sent fails if it is overwritten, but not if it is only appended to', async (t) => {
   const read = new Map<string, string>()
   const held: (() => void)[] = []
   const { sender, receiver, from, work } = await pair(t, (data, destination) => {
@@ -187,7 +187,7 @@ t.test('a file sent immediately after startup reaches its subscribers', async (t
   t.strictSame((await new Agent(peer).broadcast_file(join(from, 'small'))).delivered, [receiver])
 })
 
-t.test('the copy of a private file keeps mode 600', { skip: isWindows }, async (t) => {
+t.test('a file with mode 600 is written with the same mode on the subscriber', { skip: isWindows }, async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [from, to] = [await folder(t), await folder(t)]
   await writeFile(join(from, 'key'), 'secret', { mode: 0o600 })

@@ -5,7 +5,7 @@ import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 const actions = ['list', 'echo', 'boom', 'yields', 'late', 'index', 'nothing']
 const services = actions.map((action) => `/mock/${action}`)
 
-t.test('only exposed methods are advertised, as /prefix/method', async (t) => {
+t.test('an agent advertises only the exposed methods of its actors, as /prefix/method', async (t) => {
   class Foo extends Actor {
     static expose = ['bar']
     bar(): string {
@@ -29,7 +29,7 @@ t.test('only exposed methods are advertised, as /prefix/method', async (t) => {
   t.equal(mapper.request('/foo/hidden'), false)
 })
 
-t.test('a request returns a token, and calls back once with results by agent', async (t) => {
+t.test('request() returns a token, and calls back once with the results keyed by agent', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const { token, outcomes } = cluster.ask('/mock/list', 'x')
   t.match(token, /^[0-9a-f]{32}$/)
@@ -42,7 +42,7 @@ t.test('a request returns a token, and calls back once with results by agent', a
   t.strictSame(cluster.sim.violations, [])
 })
 
-t.test('least_loaded chooses the agent with the lowest current status', async (t) => {
+t.test('the least_loaded selector chooses the agent whose current status value is lowest', async (t) => {
   const status = [0.5, 0.1, 2]
   const cluster = await SimulatedAgents.of(3, (i) => ({ status_proc: () => status[i], ping_time: 1 }))
   const asked = async (): Promise<string[]> => {
@@ -56,7 +56,7 @@ t.test('least_loaded chooses the agent with the lowest current status', async (t
   t.strictSame(await asked(), [cluster.name(2)])
 })
 
-t.test('least_loaded breaks ties by pending requests, and puts incomparable statuses last', async (t) => {
+t.test('the least_loaded selector breaks ties by pending requests, and ranks statuses such as NaN last', async (t) => {
   const status: unknown[] = [3, 3, 3, NaN, undefined, 'text', null]
   const cluster = await SimulatedAgents.of(status.length, (i) => ({ status_proc: () => status[i] }))
   const asked = Array.from({ length: 9 }, () => cluster.ask('/mock/late', 50))
@@ -68,7 +68,7 @@ t.test('least_loaded breaks ties by pending requests, and puts incomparable stat
   t.strictSame(new Map([...counts].sort()), new Map([0, 1, 2].map((i) => [cluster.name(i), 3])))
 })
 
-t.test('all selects every agent, random eventually reaches each one, and rr rotates per route', async (t) => {
+t.test('the "all", "random" and "rr" selectors pick every agent, any agent and each agent in turn', async (t) => {
   const cluster = await SimulatedAgents.of(3)
   const names = [0, 1, 2].map((i) => cluster.name(i))
   const { outcomes } = cluster.ask('/mock/list', '', 'all')
@@ -91,7 +91,7 @@ t.test('all selects every agent, random eventually reaches each one, and rr rota
   t.strictSame(await turns('/mock/list', 2), names.slice(1))
 })
 
-t.test('a selector function receives candidates with status, services and tags', async (t) => {
+t.test("a custom selector function receives each candidate agent's status, services and tags", async (t) => {
   const cluster = await SimulatedAgents.of(3, (i) => ({ tags: [`tag${i}`], status_proc: () => ({ free: 10 - i }) }))
   let seen: readonly Candidate[] = []
   const { results } = await cluster.answer('/mock/list', '', (candidates, type) => {
@@ -131,7 +131,7 @@ t.test('a selector function receives candidates with status, services and tags',
   )
 })
 
-t.test('target and tags filter the agents, and an unknown target fails immediately', async (t) => {
+t.test('the target and tags options filter the agents, and request() returns false if none match', async (t) => {
   const cluster = await SimulatedAgents.of(3, (i) => ({ tags: i === 0 ? ['a'] : ['a', 'b'] }))
   for (const i of [2, 0, 1]) {
     const { results } = await cluster.answer('/mock/list', '', { target: cluster.name(i) })
@@ -151,7 +151,7 @@ t.test('target and tags filter the agents, and an unknown target fails immediate
   t.strictSame(await by(['c']), [cluster.name(0)])
 })
 
-t.test("a request that no agent serves returns false and doesn't call back", async (t) => {
+t.test('request() returns false and never calls back if no agent serves the route', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const { token, outcomes } = cluster.ask('/nobody/knows')
   t.equal(token, false)
@@ -308,7 +308,7 @@ t.test('offline_failsafe holds a request until an agent can serve it', async (t)
   t.strictSame(timed.outcomes[0]?.job.missing, [{ agent: 'x', reason: 'ERR_TIMEOUT' }])
 })
 
-t.test('a waiting request is sent as soon as an agent joins', async (t) => {
+t.test('an offline_failsafe request is sent as soon as a matching agent joins', async (t) => {
   const mapperOptions = { offline_failsafe: true, offline_redelivery_frequency: 1_000 }
   const cluster = await SimulatedAgents.of(1, undefined, mapperOptions)
   const { token, outcomes } = cluster.ask('/mock/list', '', { tags: ['new'] })
@@ -392,7 +392,7 @@ t.test('an agent that is shutting down finishes running requests and rejects new
   t.strictSame(cluster.peer(0).keys(), [])
 })
 
-t.test('retries a request on another agent if the first one rejects it', async (t) => {
+t.test('retries a request on another agent if the first one is shutting down', async (t) => {
   const cluster = await SimulatedAgents.of(2, (i) => ({ status_proc: () => i }))
   void cluster.agent(0).stop()
   const { outcomes } = cluster.ask('/mock/list')

@@ -108,7 +108,7 @@ t.test('rejects an invalid peer, and a second agent on the same peer', async (t)
   t.strictSame(results, { [cluster.name(0)]: [1, 2, 3] }, 'another agent can follow after a stop')
 })
 
-t.test('rejects an invalid status_proc, tag, security policy or grace', async (t) => {
+t.test('an agent rejects an invalid status_proc, tag, security policy or grace option', async (t) => {
   const {
     agents: [agent],
   } = await SimulatedAgents.of(1)

@@ -7,7 +7,7 @@ t.test('reports no shortage while file descriptors are available', async (t) => 
   t.equal(descriptorShortage(), undefined)
 })
 
-t.test('a peer that only listens warns about EMFILE', { skip: isWindows && 'needs ulimit' }, async (t) => {
+t.test('an idle peer warns when it runs out of file descriptors', { skip: isWindows && 'needs ulimit' }, async (t) => {
   const code = `
     import { openSync } from 'node:fs'
     import { Telepathine } from '${entryPointUrl('telepathine')}'

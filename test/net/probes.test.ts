@@ -33,14 +33,14 @@ async function proxy(t: Test, serve: (socket: Socket, count: number) => void) {
   return accepted
 }
 
-t.test('a process is considered dead if a proxy closes or resets two probes', async (t) => {
+t.test('a peer is considered dead if its proxy closes or resets two probe connections', async (t) => {
   const { transport } = await openTransport(t, patient)
   const closing = await proxy(t, (socket) => socket.end('no server is available'))
   t.strictSame([await transport.mayRun(closing.name), closing.count], [false, 2])
   t.notOk(await transport.mayRun((await proxy(t, (socket) => socket.resetAndDestroy())).name))
 })
 
-t.test('a dead process is detected behind a proxy that connects only after the first bytes', async (t) => {
+t.test('a dead peer is detected even if its proxy closes the connection only after receiving data', async (t) => {
   const { transport } = await openTransport(t, patient)
   t.notOk(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
 })
@@ -54,7 +54,7 @@ t.test('with encryption, a probe sends no bytes, because a TLS proxy would close
   t.ok(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
 })
 
-t.test('a peer neither closes a probe connection nor reports its first bytes', async (t) => {
+t.test('a running peer keeps a probe connection open and does not report it as rejected', async (t) => {
   const [prober, other] = [
     await openTransport(t, { dialTimeoutMs: 200 }),
     await openTransport(t, { helloTimeoutMs: 600_000 }),
@@ -63,12 +63,12 @@ t.test('a peer neither closes a probe connection nor reports its first bytes', a
   t.strictSame(other.events, [])
 })
 
-t.test('a process is considered possibly alive if the second probe stays open', async (t) => {
+t.test('a peer is not considered dead if the second probe connection stays open', async (t) => {
   const { transport } = await openTransport(t, { dialTimeoutMs: 200 })
   t.ok(await transport.mayRun((await proxy(t, (socket, count) => count === 1 && socket.end())).name))
 })
 
-t.test('a close that the prober notices only after dialMs is ignored', async (t) => {
+t.test('a closed probe connection is ignored if the probing process stalled past dialTimeoutMs', async (t) => {
   const { transport } = await openTransport(t, patient)
   let stalledMs = 0
   const now = performance.now.bind(performance)
@@ -81,7 +81,7 @@ t.test('a close that the prober notices only after dialMs is ignored', async (t)
   t.ok(await transport.mayRun(late.name))
 })
 
-t.test('a peer at its connection limit is not considered dead while it is live or connected', async (t) => {
+t.test('a peer that drops probes at its connection limit is not declared dead if known to be alive', async (t) => {
   const { transport } = await openTransport(t, patient)
   const [full, connected] = [await openTransport(t, { maxInbound: 0 }), await openTransport(t, { maxInbound: 1 })]
   t.ok(await transport.mayRun(full.name, () => true))

@@ -137,7 +137,7 @@ t.test('a peer whose certificate does not cover its name is rejected, whichever 
   t.strictSame([...one.all('frame'), ...one.all('linkUp'), ...impostor.all('frame')], [])
 })
 
-t.test('connections are replaced when their key is removed, without losing a frame', async (t) => {
+t.test('connections are replaced without losing a frame when their network key is removed', async (t) => {
   const rings = [new Keyring(['the former key', 'the later key'], 'test'), new Keyring(['the later key'], 'test')]
   const [a, b] = [await openTransport(t, { security: rings[0] }), await openTransport(t, { security: rings[0] })]
   a.transport.keep([b.name])
@@ -203,7 +203,7 @@ t.test('HTTP connections reach their handler, even with a network key, and close
   }
 })
 
-t.test('a connection that becomes redundant during its TLS handshake is not reported as rejected', async (t) => {
+t.test('a duplicate connection that is closed during its TLS handshake is not reported as rejected', async (t) => {
   for (const { open } of [keyed, certified]) {
     const b = await openTransport(t, open())
     const proxy = createServer().listen(0, '127.0.0.1')
@@ -256,7 +256,7 @@ t.test('when two peers connect to each other simultaneously, both keep the same 
   }
 })
 
-long('random sends to several aliases of a peer leave one connection and deliver each frame once', async (t) => {
+long('random sends to several addresses of one peer deliver each frame once and leave one connection', async (t) => {
   const random = seededRandom(1)
   for (let round = 0; round < 40; round++) {
     const pair = [await openTransport(t), await openTransport(t)]
@@ -297,7 +297,7 @@ long('a small frame overtakes an earlier 20 MB frame', async (t) => {
   t.ok(b.all('frame')[1]?.bytes.every((byte) => byte === 7))
 })
 
-t.test('an alias of a connected peer uses the same connection', async (t) => {
+t.test('sending to another address of a connected peer reuses the existing connection', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.sendFrame(`:${b.port}`, message('by the short name'))
@@ -334,7 +334,7 @@ t.test('the address map rewrites destination addresses', async (t) => {
   t.match(await a.until('linkUp'), { peer: b.name })
 })
 
-t.test("the transport's own address is reported as unreachable, under any alias", async (t) => {
+t.test('a transport reports its own address as unreachable, however the address is written', async (t) => {
   const a = await openTransport(t)
   for (const name of [a.name, `:${a.port}`, `localhost:${a.port}`]) {
     a.transport.sendFrame(name, message('me'))
@@ -345,7 +345,7 @@ t.test("the transport's own address is reported as unreachable, under any alias"
   t.equal(a.all('linkUp').length, 0)
 })
 
-t.test('the connection with the newer hello wins, regardless of arrival order', async (t) => {
+t.test('of two connections from one peer, the one opened later is kept, regardless of arrival order', async (t) => {
   const a = await openTransport(t)
   const peer = { ...hello, name: '127.0.0.2:9' }
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
@@ -363,7 +363,7 @@ t.test('the connection with the newer hello wins, regardless of arrival order', 
   t.strictSame(a.all('linkDown'), [])
 })
 
-t.test('linkUp fires again if a peer reconnects much later, because frames may have been lost', async (t) => {
+t.test('the linkUp handler runs again if a peer reconnects after a stall', async (t) => {
   const a = await openTransport(t)
   const peer = { ...hello, name: '127.0.0.2:9' }
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
@@ -382,7 +382,7 @@ t.test('linkUp fires again if a peer reconnects much later, because frames may h
 // because it delivers loopback packets synchronously.
 const onLinux = { skip: process.platform !== 'linux' }
 
-t.test('a queued frame is not written to an incoming connection that the peer has abandoned', onLinux, async (t) => {
+t.test('a queued frame is not written to an incoming connection that the other peer has closed', onLinux, async (t) => {
   const a = await openTransport(t, {}, { helloTimeoutMs: 600_000 })
   const { server, port } = await listening(t)
   const peer = { ...hello, name: `127.0.0.1:${port}` }
@@ -399,7 +399,7 @@ t.test('a queued frame is not written to an incoming connection that the peer ha
   t.strictSame(await once(dialed, 'data'), [hi], 'the next connection carries it')
 })
 
-t.test('an accepted connection can write even if the imported setImmediate is mocked', async (t) => {
+t.test('an incoming connection can send frames even if setImmediate from node:timers/promises is mocked', async (t) => {
   const [a, b] = [await openTransport(t), await openTransport(t)]
   const fake = stub(timers, 'setImmediate').returns(new Promise(nothing))
   syncBuiltinESMExports()
@@ -411,7 +411,7 @@ t.test('an accepted connection can write even if the imported setImmediate is mo
   t.has(await a.until('frame'), { text: 'pong' })
 })
 
-t.test('a frame queued before a stall is not written to a connection that closed during it', async (t) => {
+t.test('a frame queued before a stall is still delivered if its connection closes during the stall', async (t) => {
   const [a, b] = [await openTransport(t), await openTransport(t)]
   a.transport.sendFrame(b.name, message('before'))
   await b.until('frame')
@@ -467,7 +467,7 @@ t.test('peers of different clusters reject each other', async (t) => {
   t.equal(b.all('frame').length, 0)
 })
 
-t.test('frames after a rejected hello are ignored', async (t) => {
+t.test('frames that follow a rejected hello message are ignored', async (t) => {
   const a = await openTransport(t)
   const known = await connectPlain(t, a.port, encodeHello(hello))
   const [answer] = (await once(known, 'data')) as [Buffer]
@@ -481,7 +481,7 @@ t.test('frames after a rejected hello are ignored', async (t) => {
   t.match(await a.until('frame'), { text: 'hi', from: hello.name })
 })
 
-t.test('keep() reconnects to a peer until it is back', async (t) => {
+t.test('keep() retries the connection to a stopped peer until that peer is back', async (t) => {
   const a = await openTransport(t, {}, { minRetryDelayMs: 5, maxRetryDelayMs: 20 })
   const b = await openTransport(t)
   a.transport.keep([b.name])
@@ -494,7 +494,7 @@ t.test('keep() reconnects to a peer until it is back', async (t) => {
   await back.until('frame')
 })
 
-t.test('a broken keep() connection is restored without linkDown if the peer is still running', async (t) => {
+t.test('keep() restores a broken connection without reporting linkDown if the peer is still running', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.keep([b.name])
@@ -505,7 +505,7 @@ t.test('a broken keep() connection is restored without linkDown if the peer is s
   t.strictSame(a.all('linkDown'), [])
 })
 
-long('a partially sent bulk frame is resent on the next connection', async (t) => {
+long('a partially sent large frame is resent in full on the next connection', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.keep([b.name])
@@ -547,7 +547,7 @@ t.test('a connection that a firewall silently drops is replaced, and queued fram
   t.notOk(a.texts().includes('lost'))
 })
 
-t.test('/proc/self/net/tcp is read only after a request for a response has gone unanswered', async (t) => {
+t.test('/proc/self/net/tcp is read only after a connection has been reported as unresponsive twice', async (t) => {
   const a = await openTransport(t, {}, { sweepIntervalMs: 10, pingAfterMs: 20 })
   const b = await openTransport(t)
   const read = stub(files, 'readFile').callThrough()
@@ -597,7 +597,7 @@ t.test('an idle connection is closed unless its peer was passed to keep()', asyn
   t.strictSame(c.all('linkDown'), [])
 })
 
-t.test('the send queue for a peer that does not read is bounded, and drained fires once it reads', async (t) => {
+t.test('the send queue is bounded while a peer does not read, and the drained handler runs once it does', async (t) => {
   const a = await openTransport(t, {}, { maxLinkBytes: 1_000_000, highWaterBytes: 500_000, lowWaterBytes: 100_000 })
   let paused: Socket | undefined
   const { port } = await listening(t, (socket) => {
@@ -656,7 +656,7 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
   t.equal(a.all('error').length, 0)
 })
 
-t.test('a frame that trickles in byte by byte is rejected, but one with slow whole chunks is not', async (t) => {
+t.test('a frame sent byte by byte times out, but a slow frame sent in complete chunks does not', async (t) => {
   const a = await openTransport(t, {}, { chunkTimeoutMs: 100, sweepIntervalMs: 10 })
   const drip = await connectPlain(t, a.port, Buffer.concat([encodeHello(hello), Buffer.from([0, 0, 0x80, 0])]))
   const drops = setInterval(() => drip.write('x'), 5)
@@ -674,14 +674,14 @@ t.test('a frame that trickles in byte by byte is rejected, but one with slow who
   t.equal(a.all('rejected').length, 1)
 })
 
-t.test('a silent connection is closed without being reported as rejected', async (t) => {
+t.test('a connection that sends nothing is closed without being reported as rejected', async (t) => {
   const a = await openTransport(t, {}, { helloTimeoutMs: 20 })
   const socket = await connectPlain(t, a.port, '')
   await once(socket, 'close')
   t.equal(a.transport.traffic.rejected, 0)
 })
 
-t.test('connections beyond the limit are rejected', async (t) => {
+t.test('incoming connections beyond maxInbound are rejected', async (t) => {
   const a = await openTransport(t, {}, { maxInbound: 2 })
   await connectPlain(t, a.port, '')
   const second = await connectPlain(t, a.port, '')
@@ -710,7 +710,7 @@ t.test('an oversized datagram is not sent', async (t) => {
   t.match(a.transport.traffic, { datagramsOut: 0, dropped: 1 })
 })
 
-t.test('datagrams to a closed port do not affect datagrams to other peers', async (t) => {
+t.test('sending datagrams to a closed port does not affect datagrams to other peers', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   const gone = await openTransport(t)
@@ -731,7 +731,7 @@ t.test('IPv6 works for datagrams and frames', async (t) => {
   t.match(await b.until('frame'), { from: a.name })
 })
 
-t.test('when localhost resolves to ::1 first', async (t) => {
+t.test('a transport uses both loopback addresses when localhost resolves to ::1 first', async (t) => {
   withIPv6First(t)
   const localhost = { address: 'localhost', bind: 'localhost' }
   const isRefused = (port: number, host: string) => t.rejects(once(connect(port, host), 'connect'), /ECONNREFUSED/)
@@ -857,7 +857,7 @@ t.test('open() rejects if address, bind or addressMap is malformed', async (t) =
   await t.rejects(transport.open({ ...localOptions, addressMap: { a: 'b:1' } }, handlers), { code: 'ERR_ADDRESS' })
 })
 
-t.test('close() during open() makes it reject, and leaves no socket open', async (t) => {
+t.test('calling close() while open() is pending rejects open() and leaves no socket open', async (t) => {
   const { server, port } = await listening(t)
   server.close()
   await once(server, 'close')
@@ -882,7 +882,7 @@ t.test('a closed transport can be reopened, and its counters are reset', async (
   await b.until('frame', ({ text }) => text === 'two')
 })
 
-t.test('port 0 skips ports that the OS reserves, but an explicit port fails with EACCES', async (t) => {
+t.test('port 0 skips ports that the OS reserves, but explicitly choosing one fails with EACCES', async (t) => {
   const listen = stub(Server.prototype, 'listen').callThrough()
   t.teardown(() => listen.restore())
   for (let call = 0; call <= 100; call++) {
@@ -896,7 +896,7 @@ t.test('port 0 skips ports that the OS reserves, but an explicit port fails with
   t.ok((await openTransport(t)).port > 0)
 })
 
-t.test('a transport recognizes an address as its own after connecting to itself through it', async (t) => {
+t.test('a transport recognizes an address as its own after a connection to that address loops back', async (t) => {
   const { transport, name } = await openTransport(t)
   const alias = name.replace('127.0.0.1', 'localhost')
   t.equal(transport.isOwnAddress?.(alias), false)
@@ -904,7 +904,7 @@ t.test('a transport recognizes an address as its own after connecting to itself 
   await until(() => transport.isOwnAddress?.(alias) === true)
 })
 
-t.test('receiving part of a frame is reported as progress, but a whole small frame is not', async (t) => {
+t.test('progressOf() reports progress for a frame with several chunks, but not for a small frame', async (t) => {
   const [a, b] = [await openTransport(t, { compress: false }), await openTransport(t)]
   for (const [frames, bytes, progress] of [
     [1, 10, 'none'],

@@ -53,7 +53,7 @@ const wrong: [config: unknown, message: RegExp][] = [
 ]
 
 for (const [config, message] of wrong) {
-  t.test(`reports the setting, rule and value for ${JSON.stringify(config)?.slice(0, 80)}`, async (t) => {
+  t.test(`the error names the setting, rule and value for ${JSON.stringify(config)?.slice(0, 80)}`, async (t) => {
     t.throws(() => checkConfig(config), { code: 'ERR_OPTION', message })
   })
 }

@@ -52,7 +52,7 @@ t.test('rejects malformed messages', async (t) => {
   )
 })
 
-t.test('decodes handshake and count frames, and ignores malformed ones', async (t) => {
+t.test('decodes handshake frames and acknowledgment counts, and ignores malformed ones', async (t) => {
   t.strictSame(decodeHandshake(frameKinds.hello, encodeHandshake(frameKinds.hello, { a: 1 })), { a: 1 })
   t.equal(decodeHandshake(frameKinds.welcome, encodeHandshake(frameKinds.hello, { a: 1 })), undefined)
   t.equal(decodeHandshake(frameKinds.hello, Buffer.from([frameKinds.hello, 0x7b])), undefined)

@@ -13,7 +13,7 @@ t.test('each channel receives its own messages exactly once', async (t) => {
   t.strictSame(routes({ control: false, A: '.*', B: false }), { control: ['control'], A: ['A', 'B'], B: ['B'] })
 })
 
-t.test('a pattern can match part of a channel name', async (t) => {
+t.test('a propagatetochannels pattern can match part of a channel name', async (t) => {
   t.strictSame(routes({ control: false, A: 'B', BB: '^B$', B: false })['A'], ['A', 'BB', 'B'])
   t.strictSame(routes({ control: false, A: '^B$', BB: false, B: false })['A'], ['A', 'B'])
 })

@@ -61,7 +61,7 @@ t.test(
   },
 )
 
-t.test('the lock lets only one caller open sockets at a time', { skip: isWindows }, async (t) => {
+t.test('withLock() runs only one callback at a time for the same directory', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   let inside = 0
   await Promise.all(

@@ -10,7 +10,7 @@ t.setTimeout(fileTimeoutMs)
 
 const present = readFileSync(surfaceFile, 'utf8')
 
-t.test('the API snapshot matches the sources', async (t) => {
+t.test('the stored API snapshot matches the source code', async (t) => {
   t.equal(await surface(), present, 'npm run surface writes it anew')
 })
 

@@ -118,7 +118,7 @@ const unknownOptions: readonly Row[] = [
 ].map(([name, call]) => [`an unknown option of ${name}`, unknown(name), call])
 
 for (const [name, warning, call] of [...calls, ...unknownOptions]) {
-  t.test(`${name} works as in earlier releases`, async (t) => {
+  t.test(`questionable input is still accepted, as in earlier releases: ${name}`, async (t) => {
     const world = new World()
     const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
     const warnings = await captureWarnings(() => call({ t, world, a, b }))
@@ -138,7 +138,7 @@ t.test('options work with either spelling of the unit suffix, Ms or MS', async (
   t.equal(phis[0], phis[1])
 })
 
-t.test('an unknown option that every release rejected throws, and suggests the closest name', async (t) => {
+t.test('APIs that have always rejected unknown options still throw, and suggest the closest name', async (t) => {
   const peer = new World().peer()
   const refused: readonly (readonly [nearest: string, call: () => unknown])[] = [
     ['deletionMS', () => peer.map('m', { deletion: 1 } as object)],

@@ -77,7 +77,7 @@ const found = messages(
   ]),
 )
 
-t.test('a typical mistake causes one short compiler error that identifies it', async (t) => {
+t.test('each typical API mistake causes one short compiler error that names the problem', async (t) => {
   for (const [i, [code, named]] of mistakes.entries()) {
     const [message = '', ...others] = found.get(`mistake-${i}.ts`) ?? []
     t.match(message, named, code)

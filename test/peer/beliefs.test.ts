@@ -10,7 +10,7 @@ import { captureWarnings } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 import { long } from '../fixtures/long.js'
 
-long('concurrent writes to a believed key converge on one value, and then the writes stop', async (t) => {
+long('concurrent writes to a believe() key converge on one value, and peers then stop rewriting it', async (t) => {
   for (let seed = 1; seed <= 12; seed++) {
     const world = new World(seed, 40)
     const peers = await world.cluster(5)
@@ -62,7 +62,7 @@ t.test('the last write wins, even within one millisecond or from a peer with a s
   await world.stop()
 })
 
-t.test("a believer adopts a writer's value, and the writer keeps its own unless it calls believe()", async (t) => {
+t.test("a peer that calls believe() adopts another peer's value, until it unsubscribes", async (t) => {
   const world = new World(6)
   const [writer, believer] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const adopted: unknown[][] = []
@@ -123,7 +123,7 @@ t.test('a joining peer adopts the newest value, even though another peer still h
   await world.stop()
 })
 
-t.test('a deletion by one believer applies to all believers, including peers that join later', async (t) => {
+t.test('a deletion applies to every peer that calls believe() for the key, even one that joins later', async (t) => {
   const world = new World(10)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   for (const peer of [a, b]) peer.believe('x')
@@ -146,7 +146,7 @@ t.test('a deletion by one believer applies to all believers, including peers tha
   await world.stop()
 })
 
-t.test('a value written with a clock that is days ahead can still be overwritten', async (t) => {
+t.test("a value can be overwritten even if its writer's clock is days ahead", async (t) => {
   const world = new World(11)
   const [a] = (await world.cluster(1)) as [Telepathine]
   const clock = { ...world.clock, wall: () => world.clock.wall() + 9 * 86_400_000 }
@@ -165,7 +165,7 @@ t.test('a value written with a clock that is days ahead can still be overwritten
   await world.stop()
 })
 
-t.test('adopting a value is retried after ERR_OVERLOAD, but ERR_TOO_LARGE is reported', async (t) => {
+t.test('believe() retries a write that fails with ERR_OVERLOAD, but reports ERR_TOO_LARGE as an error', async (t) => {
   const world = new World(9)
   const set: string[] = []
   const failed: unknown[] = []
@@ -202,7 +202,7 @@ t.test('adopting a value is retried after ERR_OVERLOAD, but ERR_TOO_LARGE is rep
   t.strictSame(failed, [refusal], 'what will never find room is reported')
 })
 
-t.test('with many keys, an exact name is adopted immediately and a pattern incrementally', async (t) => {
+t.test('with many keys, believe() adopts an exact key immediately, and wildcard matches in batches', async (t) => {
   overrideChecks(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
@@ -222,7 +222,7 @@ t.test('with many keys, an exact name is adopted immediately and a pattern incre
   await world.stop()
 })
 
-t.test('stop() interrupts the adoption of matching keys, and a restart adopts the rest', async (t) => {
+t.test('stop() interrupts believe() while it is adopting keys, and the rest are adopted after a restart', async (t) => {
   overrideChecks(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
@@ -239,7 +239,7 @@ t.test('stop() interrupts the adoption of matching keys, and a restart adopts th
   await world.stop()
 })
 
-long('a deletion survives a partition of under 24 hours; after a longer one, both peers warn', async (t) => {
+long('a deletion survives a partition of under 24 hours, but a longer one undoes it with a warning', async (t) => {
   for (const [hours, value, count] of [
     [23, undefined, 0],
     [25, 'day', 2],
@@ -267,7 +267,7 @@ long('a deletion survives a partition of under 24 hours; after a longer one, bot
   }
 })
 
-t.test('a believer that restarts after a day warns, and does not receive the same event twice', async (t) => {
+t.test('a peer that uses believe() warns when it restarts after 25 hours, and gets no duplicate events', async (t) => {
   const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   b.believe('mode')
@@ -283,7 +283,7 @@ t.test('a believer that restarts after a day warns, and does not receive the sam
   t.strictSame(sim.violations, [])
 })
 
-t.test('a believer drops its value when a newer one exceeds its maxValueBytes', async (t) => {
+t.test("believe() removes the local value if a newer value exceeds this peer's maxValueBytes", async (t) => {
   const world = new World(1)
   const [a] = (await world.cluster(1)) as [Telepathine]
   const b = world.peer(0, [a.name], { maxValueBytes: 1_000 }).start()
@@ -296,7 +296,7 @@ t.test('a believer drops its value when a newer one exceeds its maxValueBytes', 
   await world.stop()
 })
 
-t.test('joined() waits until a wildcard pattern has adopted the existing keys', async (t) => {
+t.test('joined() waits until believe() has adopted all existing keys that match a wildcard pattern', async (t) => {
   overrideChecks(t, true, { sliceSteps: 10 })
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]

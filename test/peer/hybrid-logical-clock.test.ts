@@ -44,7 +44,7 @@ t.test('an invalid or far-future timestamp does not advance the clock', async (t
   )
 })
 
-t.test('values with equal timestamps are ordered the same way on all peers', async (t) => {
+t.test('values with equal timestamps have a consistent order', async (t) => {
   const wall = () => Date.UTC(2026, 0)
   const a = stamped(new HybridLogicalClock(wall), 1)
   const b = stamped(new HybridLogicalClock(wall), 2)

@@ -5,7 +5,7 @@ import { Simulation } from '../../simulation/simulation.js'
 import { Script, scriptFile, entryPointUrl } from '../fixtures/script.js'
 import { MemoryTransport, World } from '../fixtures/world.js'
 
-t.test('a drain that was cut short by a plain stop() does not stop the restarted peer', async (t) => {
+t.test('a restarted peer keeps running if an earlier stop({ drainMS }) was cut short by a second stop()', async (t) => {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const [peer, other] = sim.peers as [Telepathine, Telepathine]
@@ -56,7 +56,7 @@ t.test('a failed start causes one unhandled rejection, unless the program handle
   t.strictSame(JSON.parse(script.stdout), Object.values(counts))
 })
 
-t.test('ready() resolves after an error listener has restarted the peer', async (t) => {
+t.test('after a failed start, ready() resolves if an error listener restarts the peer', async (t) => {
   const world = new World(1)
   const transport = new MemoryTransport(world)
   sinon.stub(transport, 'open').callThrough().onFirstCall().rejects(new Error('port in use'))

@@ -20,7 +20,7 @@ const nothing = (): void => undefined
 /** A custom transport, which doesn't support `network` or `tls`. */
 const someTransport = { open: nothing, sendDatagram: nothing, sendFrame: nothing, close: nothing }
 
-t.test('without options, the settings are the frozen protocol defaults on loopback', async (t) => {
+t.test('without options, the peer uses the protocol defaults on loopback, and its settings are frozen', async (t) => {
   const settings = checkOptions()
   t.strictSame({ ...settings.gossip }, { ...defaultConfig, maxValueBytes: defaultConfig.maxValueBytes + stampBytes })
   t.match(settings, { address: '127.0.0.1', bind: '127.0.0.1', addressMap: {}, emitValueOnHeartBeat: false })
@@ -80,7 +80,7 @@ t.test('individual options override a preset', async (t) => {
   t.strictSame(checkOptions({ preset: 'lan' }), checkOptions({}))
 })
 
-t.test('a frame always has room for a key and a value', async (t) => {
+t.test('the maximum frame size is always large enough for the largest key and value', async (t) => {
   const large = checkOptions({ maxValueBytes: 100 << 20 }).gossip
   t.ok(large.maxFrameBytes > large.maxValueBytes + large.maxKeyBytes)
   const small = checkOptions({ maxFrameBytes: 1 << 20 }).gossip
@@ -100,7 +100,7 @@ t.test('an unknown option throws an error that suggests the closest known option
   for (const [options, message] of wrong) t.throws(() => checkOptions(options), { code: 'ERR_OPTION', message })
 })
 
-t.test("an invalid value throws an error with the option's name, its rule and the value", async (t) => {
+t.test('an invalid option throws an error that gives its name, the allowed values and the actual value', async (t) => {
   const wrong: [unknown, RegExp][] = [
     [{ gossipIntervalMS: 0 }, /gossipIntervalMS must be a number from 20 to 600000.*, got 0/],
     [{ heartbeatIntervalMS: '500' }, /heartbeatIntervalMS must be .*, got "500"/],
@@ -172,7 +172,7 @@ t.test('errors about network keys and certificates do not leak secrets', async (
   t.notMatch(inspect(checkOptions({ tls: one }), { depth: 9, showHidden: true }), /PRIVATE/)
 })
 
-t.test('bind defaults to all interfaces, with a warning, if the interfaces cannot be listed', async (t) => {
+t.test('bind defaults to all interfaces, with a warning, if the OS cannot list its network interfaces', async (t) => {
   withoutInterfaces(t)
   const address = '203.0.113.9'
   const warnings = await captureWarnings(() => t.equal(checkOptions({ address }).bind, '0.0.0.0'))
@@ -186,7 +186,7 @@ t.test('bind defaults to all interfaces, with a warning, if the interfaces canno
   t.strictSame(await captureWarnings(() => unaffected.map((options) => checkOptions(options as never))), [])
 })
 
-t.test('bind defaults to address if that is local, and to all interfaces otherwise', async (t) => {
+t.test('bind defaults to the address option if that is a local address, and to all interfaces otherwise', async (t) => {
   t.equal(checkOptions({ address: '::1' }).bind, '::1')
   t.equal(checkOptions({ address: 'LOCALHOST' }).bind, 'localhost')
   t.equal(checkOptions({ address: '203.0.113.9' }).bind, '0.0.0.0')
@@ -222,7 +222,7 @@ t.test('HTTP is off by default, and its options are validated', async (t) => {
   t.throws(() => checkOptions({ server, http: true }), { code: 'ERR_OPTION', message: /http\.path is required/ })
 })
 
-t.test('the server option is rejected if web clients could join or peers would look like clients', async (t) => {
+t.test('the server option is rejected if it is invalid, insecure or incompatible with other options', async (t) => {
   const [plain, secure] = [createServer(), createSecure()]
   const network = 'a key of 16 characters'
   t.equal(checkOptions({ server: plain }).server, plain)

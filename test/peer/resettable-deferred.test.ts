@@ -1,7 +1,7 @@
 import t from 'tap'
 import { ResettableDeferred } from '../../lib/peer/resettable-deferred.js'
 
-t.test('the promise is replaced only after it has settled', async (t) => {
+t.test('resetIfSettled() returns a new deferred only if the current one has settled', async (t) => {
   const first = new ResettableDeferred<number>()
   t.equal(first.resetIfSettled(), first)
   first.resolve(1)
@@ -9,7 +9,7 @@ t.test('the promise is replaced only after it has settled', async (t) => {
   t.equal(await first.request(), 1)
 })
 
-t.test('a rejection that was reported elsewhere does not cause an unhandled rejection', async (t) => {
+t.test('rejectQuietly() rejects the promise without causing an unhandled rejection', async (t) => {
   const readiness = new ResettableDeferred<number>()
   readiness.rejectQuietly(new Error('seen'))
   await new Promise((resolve) => setImmediate(resolve))

@@ -19,7 +19,7 @@ function messagesOf(peer: Telepathine, channel: string): unknown[] {
   return messages
 }
 
-t.test('delivers a copy of a message to its publisher and current peers, but not to later joiners', async (t) => {
+t.test('publish() delivers a copy of the message locally and to current peers, but not to later joiners', async (t) => {
   const { sim, a, b } = await cluster()
   const [own, other] = [messagesOf(a, 'c'), messagesOf(b, 'c')]
   const message = { bytes: Buffer.from('tea') }
@@ -47,7 +47,7 @@ t.test('channel names are matched literally, without wildcards', async (t) => {
     )
 })
 
-t.test('a listener that unsubscribes, throws or enters an async context does not affect others', async (t) => {
+t.test('a subscriber that unsubscribes, throws or enters an async context does not affect the others', async (t) => {
   const { sim, a, b } = await cluster()
   const tenant = new AsyncLocalStorage<string>()
   t.teardown(() => tenant.disable())
@@ -66,7 +66,7 @@ t.test('a listener that unsubscribes, throws or enters an async context does not
   t.strictSame(seen, ['no', 1, 2, 'no', 1, 2])
 })
 
-t.test('a rejected message is not delivered to any subscriber', async (t) => {
+t.test('a message is not delivered to any subscriber if publish() rejects', async (t) => {
   const { sim, a } = await cluster()
   const own = messagesOf(a, 'c')
   t.throws(() => pubsub(a).subscribe('c', undefined as never), { code: 'ERR_OPTION' })
@@ -79,7 +79,7 @@ t.test('a rejected message is not delivered to any subscriber', async (t) => {
   t.strictSame(own, [])
 })
 
-t.test('an overload error suggests awaiting each publish(), and doing so avoids the overload', async (t) => {
+t.test('the ERR_OVERLOAD error suggests awaiting each publish(), and doing so avoids the overload', async (t) => {
   const { sim, a } = await cluster()
   const publish = () => pubsub(a).publish('c', Buffer.alloc(1_000_000))
   const burst = t.rejects(Promise.all(Array.from({ length: 100 }, publish)), {
@@ -112,7 +112,7 @@ t.test('publish() resolves with a warning if the message cannot be sent within 5
   t.match(warnings, [/has not sent a published message to all peers within 5000 ms/])
 })
 
-t.test('onGap fires when a publisher that was cut off by a partition is forgotten', async (t) => {
+t.test('the onGap() listener is called when a publisher that was cut off by a partition is forgotten', async (t) => {
   const { sim, a, b } = await cluster({ forgetAfterMS: 60_000 })
   let [gaps, gapsBefore] = [0, -1]
   pubsub(b).onGap(() => gaps++)
@@ -128,7 +128,7 @@ t.test('onGap fires when a publisher that was cut off by a partition is forgotte
 
 for (const absence of ['pause', 'partition']) {
   for (const sender of ['stays', 'restarts', 'is new', 'comes and goes']) {
-    t.test(`onGap fires after a ${absence} if the publisher ${sender}`, async (t) => {
+    t.test(`the onGap() listener is called after a subscriber's ${absence} if the publisher ${sender}`, async (t) => {
       const { sim, a, b } = await cluster()
       let gaps = 0
       pubsub(b).onGap(() => gaps++)

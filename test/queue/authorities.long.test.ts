@@ -36,7 +36,7 @@ async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: 
 const skip =
   'setDefaultCACertificates' in tls ? skipWithoutOpenssl : 'this Node.js cannot change its default authorities'
 
-t.test('the error for an untrusted server certificate', { skip }, async (t) => {
+t.test('the error message for an untrusted server certificate', { skip }, async (t) => {
   const entry = pathToFileURL(join(await buildCurrentPackage(t), 'dist/lib/work/index.js'))
   const [root, other] = [authority('root'), authority('other')]
   const folder = t.testdir({ root: root.cert, other: other.cert })

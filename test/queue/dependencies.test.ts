@@ -4,7 +4,7 @@ import { encodeOutcome } from '../../lib/work/jobs/job.js'
 import { toErrorRecord } from '../../lib/work/wire/error-record.js'
 import { forEver, queuedCrew } from '../work/fixtures/simulated.js'
 
-t.test('isSuccess() distinguishes the results and failures that the dispatcher encodes', async (t) => {
+t.test('isSuccess() is true for an encoded result and false for an encoded failure', async (t) => {
   const common = { peer: 'p', attempt: 1 }
   const result = { form: 0, bytes: new Uint8Array(100_000), blob: undefined } as const
   t.equal(isSuccess(encodeOutcome({ ...common, isDone: true, result })), true)
@@ -14,7 +14,7 @@ t.test('isSuccess() distinguishes the results and failures that the dispatcher e
 })
 
 for (const ending of ['runs', 'expires', 'outlasts a stop', 'outlasts a crash'] as const) {
-  t.test(`a job that only a skewed clock considers expired keeps waiting, and ${ending}`, async (t) => {
+  t.test(`a dependent job is not expired early by a peer whose clock is ahead (the job ${ending})`, async (t) => {
     const { crew, sim, restart } = await queuedCrew(2)
     const [work, ahead] = [crew.work(0), crew.work(1)]
     const serve = (worker: typeof work) => worker.serve('second', () => 'done', { durable: true })

@@ -28,7 +28,7 @@ function sharedQueue({ url }: Server): () => Promise<TestQueue> {
   return async () => ({ open: () => openQueue(url), remove: async () => undefined })
 }
 
-t.test('RabbitMQ satisfies the queue contracts', { skip: missing('rabbitmq-server') ?? false }, async (t) => {
+t.test('RabbitMQ passes the queue contract tests', { skip: missing('rabbitmq-server') ?? false }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   // Create all RabbitMQ queues up front: one takes 1.5 s, and creating many concurrently takes no longer.
@@ -37,16 +37,16 @@ t.test('RabbitMQ satisfies the queue contracts', { skip: missing('rabbitmq-serve
   await Promise.all([...services.map(create), first.add({ ...job('late', 'nobody'), delayMs: 600 })])
   await first.close()
   await contract(t, sharedQueue(server), { hasPriorities: false, countsAll: false, knowsJobs: false, isFaulty: false })
-  await t.test('on-call operations contract', async (t) =>
+  await t.test('passes the contract tests for job inspection and cleanup', async (t) =>
     onCallContract(t, await openQueue(server.url, { name: 'operated' })),
   )
 })
 
-t.test('JetStream satisfies the queue contracts', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('JetStream passes the queue contract tests', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
   const traits = { hasPriorities: false, countsAll: false, knowsJobs: true, isFaulty: false }
-  await t.test('durable job contract', (t) => contract(t, sharedQueue(server), traits))
+  await t.test('passes the contract tests for durable jobs', (t) => contract(t, sharedQueue(server), traits))
   const nc = await connect({ servers: server.url })
   t.teardown(() => nc.close())
   const { streams } = await jetstreamManager(nc)
@@ -61,16 +61,18 @@ t.test('JetStream satisfies the queue contracts', { skip: missing('nats-server')
   const settings = { name: 'telepathine', keepMs: 60_000 }
   const inProcess = async (): Promise<Queue> => new Queue(server.url, await openJetStream(server.url, settings))
   const queue = { open: inProcess, remove: async () => undefined, forget }
-  await t.test('job control contract', (t) => controlContract(t, async () => queue))
+  await t.test('passes the contract tests for cancellation, pausing, rate limits and dependencies', (t) =>
+    controlContract(t, async () => queue),
+  )
   await t.test('queue.url omits the credentials, even if the password contains # and @', async (t) => {
     const opened = await openQueue(server.url.replace('//', '//user:a#b@c@'))
     t.teardown(() => opened.close())
     t.equal(opened.url, server.url)
   })
-  await t.test('on-call operations contract', async (t) =>
+  await t.test('passes the contract tests for job inspection and cleanup', async (t) =>
     onCallContract(t, await openQueue(server.url, { name: 'operated' })),
   )
-  await t.test('lock contract', (t) => lockContract(t, () => openQueue(server.url)))
-  await t.test('value contract', (t) => valueContract(t, () => openQueue(server.url)))
-  await t.test('schedule contract', (t) => scheduleContract(t, () => openQueue(server.url)))
+  await t.test('passes the contract tests for locks', (t) => lockContract(t, () => openQueue(server.url)))
+  await t.test('passes the contract tests for key-value storage', (t) => valueContract(t, () => openQueue(server.url)))
+  await t.test('passes the contract tests for schedules', (t) => scheduleContract(t, () => openQueue(server.url)))
 })

@@ -11,12 +11,12 @@ import { lockContract } from './fixtures/lock-contract.js'
 import { ManualEngine } from './fixtures/manual.js'
 import { memoryQueue } from './fixtures/memory.js'
 
-t.test('a file queue satisfies the lock contract', async (t) => {
+t.test('a file queue passes the contract tests for locks', async (t) => {
   const url = pathToFileURL(await folder(t)).href
   await lockContract(t, () => openQueue(url))
 })
 
-t.test('a memory queue satisfies the lock contract', (t) => lockContract(t, memoryQueue().open))
+t.test('a memory queue passes the contract tests for locks', (t) => lockContract(t, memoryQueue().open))
 
 t.test('lock() rejects invalid names, functions and options', async (t) => {
   const queue = await openQueue(`file:${await folder(t)}`)
@@ -31,7 +31,7 @@ t.test('lock() rejects invalid names, functions and options', async (t) => {
   }
 })
 
-t.test('a wait longer than the 25-day timer limit times out on schedule', async (t) => {
+t.test('lock() times out at the right time even if the wait exceeds the 25-day limit of setTimeout', async (t) => {
   const clock = new VirtualClock(1_800_000_000_000)
   const locks = { lock: ({ signal }: LockRequest) => once(signal, 'abort').then(() => undefined) }
   const queue = new Queue('manual', Object.assign(new ManualEngine(), { locks }), clock)
@@ -46,7 +46,7 @@ t.test('a wait longer than the 25-day timer limit times out on schedule', async 
   await refused
 })
 
-t.test('the error for an engine without locks lists the engines that support them', async (t) => {
+t.test('if the engine does not support locks, the error lists the engines that do', async (t) => {
   const queue = new Queue('manual', new ManualEngine())
   const refused = { code: 'ERR_OPTION', message: /a queue in a directory \(file:\) or on NATS JetStream \(nats:\)/ }
   await t.rejects(

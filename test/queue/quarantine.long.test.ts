@@ -42,7 +42,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     return { schema, producer }
   }
 
-  await t.test('are delivered one at a time per worker across all names, alongside ordinary jobs', async (t) => {
+  await t.test('each worker gets one quarantined job at a time, without delaying ordinary jobs', async (t) => {
     const { schema, producer } = await afterCrashes(t, [job('a'), job('b', { service: 'z', priority: 1 }), job('c')])
     const one = await worker(t, schema, 1)
     await one.got(1)
@@ -62,7 +62,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     t.strictSame(tokensOf(other.received), ['a', 'c'])
   })
 
-  await t.test('use up an attempt only once started, and the last one started is redelivered first', async (t) => {
+  await t.test('only started jobs use up an attempt, and the job that started last is redelivered first', async (t) => {
     const { schema, producer } = await afterCrashes(t, [job('long', { priority: 5 }), job('guilty', { service: 'z' })])
     const early = await worker(t, schema)
     await early.got(1)
@@ -83,7 +83,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     t.match(await producer.find('long'), { state: 'waiting', attempts: 3 })
   })
 
-  await t.test('respect pauses and rate limits', async (t) => {
+  await t.test('quarantined jobs respect pauses and rate limits', async (t) => {
     const { schema, producer } = await afterCrashes(t, [job('a'), job('b'), job('c', { service: 'z' })])
     await producer.control.setRule('s', { isPaused: true })
     const { engine, received, got } = await worker(t, schema)
@@ -98,7 +98,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     t.strictSame(tokensOf(received), ['c', 'a'])
   })
 
-  await t.test('do not result from handler errors, a graceful shutdown or a single lost worker', async (t) => {
+  await t.test('handler errors, a graceful shutdown or one lost worker do not quarantine a job', async (t) => {
     const { schema } = await afterCrashes(t, [job('a'), job('b')], 1)
     const stopping = await worker(t, schema)
     await stopping.got(2)
@@ -113,7 +113,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     ])
   })
 
-  await t.test('have their worker loss count deleted when their outcome expires', async (t) => {
+  await t.test("a job's lost-worker count is deleted when its outcome expires", async (t) => {
     const { schema } = await afterCrashes(t, [job('a')])
     const { engine, received, got } = await worker(t, schema)
     await got(1)
@@ -124,7 +124,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
   })
 
   for (const { version, commit } of releases.slice(2)) {
-    await t.test(`are run by ${version} on an upgraded schema, and its retry() resets the loss count`, async (t) => {
+    await t.test(`release ${version} runs a quarantined job, and a retry resets its lost-worker count`, async (t) => {
       const old = await earlier(commit)
       const schema = new TestSchema(server.url)
       await sql(server.url, old.schemaSql(schema.name))

@@ -78,7 +78,7 @@ for (const [workers, killsInMs, healthyMs, test] of [
   })
 }
 
-t.test('quarantined jobs start one at a time across all names, with a single warning', async (t) => {
+t.test('quarantined jobs start one at a time across all job names, with a single warning', async (t) => {
   const { sim, begun, serve } = await afterCrashes([['a'], ['b'], ['a'], ['b', { priority: 1 }]])
   const warnings = await captureWarnings(() => (serve(1, 100), sim.run(1_000)))
   t.strictSame(
@@ -159,7 +159,7 @@ t.test('handler errors and a graceful shutdown do not count toward quarantine', 
   t.equal(begun.length, 3)
 })
 
-t.test('a handler error between two lost workers does not reset the loss count', async (t) => {
+t.test('a job that lost two workers is quarantined, even if its handler threw in between', async (t) => {
   const { sim, restart, begun, serve } = await afterCrashes(jobsOf(3, { backoff: 1 }), 1)
   restart(1).serve('a', (_, { attempt }) => (attempt < 3 ? Promise.reject(new Error('no')) : forEver()), {
     durable: true,
@@ -170,7 +170,7 @@ t.test('a handler error between two lost workers does not reset the loss count',
   t.equal(begun.length, 1)
 })
 
-t.test('retry() resets the worker loss count', async (t) => {
+t.test('retry() takes a job out of quarantine', async (t) => {
   const { sim, work, tokens, begun, serve } = await afterCrashes(jobsOf(3, { attempts: 2 }))
   serve(1, 100)
   await sim.run(10)

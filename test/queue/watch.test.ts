@@ -1,7 +1,7 @@
 import t from 'tap'
 import { startWatch } from '../../lib/queue/watch.js'
 
-t.test('a new watch reports an outcome that already exists', async (t) => {
+t.test('startWatch() reports a job outcome that is already stored', async (t) => {
   const seen: unknown[] = []
   const end = (): void => void t.fail('the watch goes on')
   t.equal(await startWatch(end, Promise.resolve(Uint8Array.of(1)), (outcome) => seen.push(outcome)), end)
@@ -9,7 +9,7 @@ t.test('a new watch reports an outcome that already exists', async (t) => {
   t.strictSame(seen, [Uint8Array.of(1)])
 })
 
-t.test('a watch is stopped if the initial outcome lookup fails', async (t) => {
+t.test('startWatch() stops watching and rejects if the initial outcome lookup fails', async (t) => {
   let isEnded = false
   const end = (): void => void (isEnded = true)
   await t.rejects(

@@ -45,7 +45,7 @@ async function repository(t: Test) {
   return { cwd, commit, deep }
 }
 
-t.test('an interrupted run kills its processes, and the next run resumes with the earlier counts', async (t) => {
+t.test('an interrupted CI run kills its processes, and the next run resumes with the earlier results', async (t) => {
   const { cwd, deep } = await repository(t)
   t.equal(deep([], 'sleep 999 & echo $! > pid.log; kill -INT $$; wait').status, 130)
   await until(() => !isAlive(Number(readFileSync(join(cwd, 'pid.log'), 'utf8'))))
@@ -56,7 +56,7 @@ t.test('an interrupted run kills its processes, and the next run resumes with th
   t.strictSame(deep(['--again', 'search']).ran, ['search-a', 'search-b'])
 })
 
-t.test('a part runs again if it failed or could not run its checks', async (t) => {
+t.test('a CI job runs again if it failed or could not run its checks', async (t) => {
   const { deep } = await repository(t)
   deep()
   t.match(deep(['--again'], 'false'), { status: 1, stdout: /\n4 passed, 1 failed\n$/ })
@@ -64,7 +64,7 @@ t.test('a part runs again if it failed or could not run its checks', async (t) =
   t.strictSame(deep().ran, ['search-a'])
 })
 
-t.test('a commit, an edit or a new file invalidates cached results', async (t) => {
+t.test('a commit, an edit or a new file invalidates the cached CI results', async (t) => {
   const { cwd, commit, deep } = await repository(t)
   const write = (text: string) => () => writeFileSync(join(cwd, 'new file'), text)
   deep(['cost'])
@@ -74,7 +74,7 @@ t.test('a commit, an edit or a new file invalidates cached results', async (t) =
   }
 })
 
-t.test('--changed selects parts based on committed and untracked files', async (t) => {
+t.test('--changed selects CI jobs based on committed and untracked files', async (t) => {
   const { cwd, commit, deep } = await repository(t)
   const since = (name: string): unknown => JSON.parse(deep(['--changed', name, '--json']).stdout)
   mkdirSync(join(cwd, 'bench'))
@@ -85,7 +85,7 @@ t.test('--changed selects parts based on committed and untracked files', async (
   t.strictSame(since('HEAD'), all)
 })
 
-t.test('an invalid argument is rejected before any part runs', async (t) => {
+t.test('an invalid argument is rejected before any CI job runs', async (t) => {
   const { deep } = await repository(t)
   for (const args of [['--changed'], ['--changed', 'nothing'], ['nothing']]) {
     t.match(deep(['cost', ...args]), { status: 2, stderr: /must .*, got nothing\n$/, stdout: /^$/ })

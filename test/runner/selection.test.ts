@@ -7,7 +7,7 @@ import { isLong, quickFiles, listSourceFiles, projectRoot } from './suites.js'
 
 const quickTestsIn = (dir: string): string[] => quickFiles().filter((file) => file.startsWith(`${dir}/`))
 
-t.test('a test file runs in its own process, however its path is written', async (t) => {
+t.test('a test file that is named explicitly runs in its own process, however its path is written', async (t) => {
   const file = 'test/gossip/membership/ring.test.ts'
   const expected = { separate: [file], shared: [], omitted: [] }
   for (const path of [file, `./${file}`, join(projectRoot, file), file.replaceAll('/', '\\')]) {
@@ -20,7 +20,7 @@ t.test('a test file runs in its own process, however its path is written', async
   )
 })
 
-t.test('a test or source directory selects the quick tests in it', async (t) => {
+t.test("a test or source directory selects the matching directory's quick tests", async (t) => {
   const expected = quickTestsIn('test/gossip/bulk')
   t.ok(expected.length > 1)
   for (const path of ['test/gossip/bulk', 'test/gossip/bulk/', 'lib/gossip/bulk']) {
@@ -30,13 +30,13 @@ t.test('a test or source directory selects the quick tests in it', async (t) => 
   t.strictSame(selectTests('test')?.shared, quickFiles())
 })
 
-t.test('part of a name selects the tests whose path contains it', async (t) => {
+t.test('a partial name selects the tests whose path contains it', async (t) => {
   for (const part of ['repair-mode', 'Repair-Mode', 'repair-mode.ts', 'repair-mode.test.ts']) {
     t.match(selectTests(part), { shared: { length: 1, 0: /\/repair-mode\.test\.ts$/ } }, part)
   }
 })
 
-t.test('long test files only run if no quick test matches', async (t) => {
+t.test('long test files are selected only if no quick test matches', async (t) => {
   const both = selectTests('test/peer')!
   t.ok(both.omitted.length > 0 && both.omitted.every(isLong))
   t.strictSame([...both.separate, ...both.shared.filter(isLong)], [])

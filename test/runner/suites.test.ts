@@ -31,7 +31,7 @@ t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', a
   t.ok(inDeep.includes('cases'))
 })
 
-t.test('a new long test is not added to the gate suite by default', async (t) => {
+t.test('a new long test runs in .ci/deep by default, rather than in .ci/run', async (t) => {
   t.equal(suiteOf('test/new/thing.long.test.ts'), 'long-others')
   t.equal(suiteOf('test/peer/serving/thing.deep.test.ts'), 'long-others')
 })
@@ -61,14 +61,14 @@ t.test('each directory of quick tests runs in exactly one process', async (t) =>
   t.strictSame(folders.sort(), [...new Set(quickFiles().map(getTopLevelDir))].sort())
 })
 
-t.test('the runner finds each file with long cases', async (t) => {
+t.test('the runner recognizes every quick test file that also contains long test cases', async (t) => {
   t.strictSame(
     quickFiles().filter(hasLongCases),
     quickFiles().filter((file) => /^ *(long|seeded)\(|, long\]/m.test(read(file))),
   )
 })
 
-t.test('each path prefix of a deep suite matches a file', async (t) => {
+t.test('each path prefix that assigns tests to a .ci/deep suite matches at least one file', async (t) => {
   for (const [suite, starts] of Object.entries(deepSuites)) {
     t.strictSame(
       starts.filter((start) => !getSuiteFiles(suite).some((file) => file.startsWith(start))),
@@ -85,7 +85,7 @@ t.test('each file that is listed as CPU-heavy exists', async (t) => {
   )
 })
 
-t.test('the nightly workflow runs every part of .ci/deep', onLinux, async (t) => {
+t.test('the nightly workflow runs every CI job in .ci/deep', onLinux, async (t) => {
   const json = execFileSync('bash', [join(projectRoot, '.ci/deep'), '--json'], { encoding: 'utf8' })
   t.strictSame(JSON.parse(json), captures(read('.ci/deep'), /^part (\S+) /gm))
   t.match(read('.github/workflows/deep.yml'), 'names=$(.ci/deep --json)')

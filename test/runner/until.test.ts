@@ -13,7 +13,7 @@ class Box {
   fills = (count: number): Promise<void> => until(() => this.#names.length === count, 0)
 }
 
-t.test('a timeout reports the variables and call results in the condition', async (t) => {
+t.test('when until() times out, its error shows the variables and call results in the condition', async (t) => {
   const [box, wanted] = [new Box(), 2]
   t.strictSame(await linesOf(until(async () => (await box.names()).length === wanted, 0)), [
     'wanted: 2',
@@ -22,7 +22,7 @@ t.test('a timeout reports the variables and call results in the condition', asyn
   ])
 })
 
-t.test('a timeout reports each step of an optional chain', async (t) => {
+t.test('when until() times out, its error shows each step of an optional chain', async (t) => {
   const lists = new Map<number, number[]>()
   t.strictSame(await linesOf(until(() => lists.get(1)?.includes(2) === true, 0)), [
     'lists: Map(0) {}',
@@ -31,6 +31,6 @@ t.test('a timeout reports each step of an optional chain', async (t) => {
   ])
 })
 
-t.test('a timeout reports variables even if the condition uses private fields', async (t) => {
+t.test('when until() times out, its error shows variables even if the condition uses private fields', async (t) => {
   t.strictSame(await linesOf(new Box().fills(2)), ['count: 2'])
 })

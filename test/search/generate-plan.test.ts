@@ -9,11 +9,11 @@ import { loweredPersistenceThresholds } from './thresholds.js'
 const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), getSwitchNames(false)).plan)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
 
-t.test('a seed always generates the same plan, which survives a JSON round trip', async (t) => {
+t.test('a random seed always generates the same plan, which survives a JSON round trip', async (t) => {
   for (const seed of [1, 125, 250]) t.strictSame(JSON.parse(JSON.stringify(generatePlan(seed))), generatePlan(seed))
 })
 
-t.test('plans still cover every feature, step, command and threshold after switches are applied', async (t) => {
+t.test('plans still cover every feature, step, command and threshold after known issues are excluded', async (t) => {
   const steps = plans.flatMap((plan) => plan.steps)
   t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
   t.strictSame(
@@ -62,7 +62,7 @@ t.test('plans still cover every feature, step, command and threshold after switc
   ])
 })
 
-t.test('plans range from 1 to over 60 peers, and include over a million writes and a 60-day wait', async (t) => {
+t.test('plans range from 1 to over 60 peers, and some have over a million writes or a 60-day wait', async (t) => {
   const sizes = plans.map(
     ({ steps }) => new Set(steps.flatMap((step) => (step.op === 'start' ? step.machine : []))).size,
   )
@@ -76,7 +76,7 @@ t.test('plans range from 1 to over 60 peers, and include over a million writes a
   t.ok(plans[125]!.steps.some((step) => step.op === 'wait' && step.ms === 60 * 86_400_000))
 })
 
-t.test('the 60-day wait starts with at most two unreachable seeds to dial, often after peers exit', async (t) => {
+t.test('during a 60-day wait, at most two configured seeds are unreachable, even if peers have exited', async (t) => {
   const runs = Array.from({ length: 100 }, (_, index) => {
     const up = new Map<number, readonly number[]>()
     let hasEnded = false
@@ -91,7 +91,7 @@ t.test('the 60-day wait starts with at most two unreachable seeds to dial, often
   t.ok(runs.filter(({ hasEnded }) => hasEnded).length >= 10)
 })
 
-t.test('release switches exempt only peers of older releases from persistent faults', async (t) => {
+t.test('in a mixed cluster, only peers of older releases are exempt from sustained faults', async (t) => {
   const start = { op: 'start', seeds: 'name', profile: 0, listens: true } as const
   const starts: Step[] = [
     { ...start, machine: 0, release: 0 },
@@ -108,7 +108,7 @@ t.test('release switches exempt only peers of older releases from persistent fau
   t.match(switched({ op: 'visit', first: 2, count: 200, seed: 0 }), [{ op: 'visit' }])
 })
 
-t.test('low-bandwidth plans combine overloads and healed partitions with keys, maps and events', async (t) => {
+t.test('low-bandwidth plans test both overloads and healed partitions with keys, maps and events', async (t) => {
   const kinds = plans.flatMap(({ steps }) => {
     const before = steps.slice(0, steps.findIndex(({ op }) => op === 'catchUp') + 1)
     const round = before.slice(before.findLastIndex(({ op }) => op === 'settle'))
@@ -128,7 +128,7 @@ t.test('plans enable counterHandoff for none, some or all of the processes', asy
   t.strictSame(sorted(kinds), ['false', 'false,true', 'true'])
 })
 
-t.test('maxPeers leaves room for a cluster that grows from one peer to ten', async (t) => {
+t.test('the generated maxPeers limit is large enough for a cluster that grows from one peer to ten', async (t) => {
   const { world, steps } = generatePlan(1_798_708_032)
   t.equal(steps.filter(({ op }) => op === 'start').length, 10)
   t.equal(Math.min(...world.profiles.map(({ maxPeers }) => maxPeers)), 10)

@@ -16,27 +16,27 @@ async function writeReleased(name: string, file: string): Promise<SavedPlan> {
   return plan
 }
 
-t.test('the entity search finds no violations with fixed seeds', async (t) => {
+t.test('the randomized search of entities finds no violations with fixed random seeds', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '11', '--count', '10')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
   t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
-t.test('an entity run that hits the known issue with listeners counts it, and passes', async (t) => {
+t.test('a run passes if it hits the known issue with entity listeners, and the occurrence is counted', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '1798770368')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bgap:refuse 1\b/m)
 })
 
 for (const { version, commit } of mixedClusterReleases) {
-  t.test(`fixed seeds find no violations in a mixed cluster with ${version}`, async (t) => {
+  t.test(`the search finds no violations with fixed seeds in a mixed cluster with version ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))
     t.equal(code, 0, output)
   })
 }
 
-t.test('fixed seeds find no violations with signed logs', async (t) => {
+t.test('the search finds no violations with fixed random seeds and signed logs', async (t) => {
   const { code, output } = await search(t, '--signed', '--seed', '1', '--count', '4')
   t.equal(code, 0, output)
 })
@@ -48,7 +48,7 @@ const lastAffected = [
 ]
 
 for (const { name, version, commit } of lastAffected) {
-  t.test(`the ${name} plan violates its rule on ${version}, unless its switch is on`, async (t) => {
+  t.test(`the plan for the ${name} bug fails on version ${version}, unless that bug is excluded`, async (t) => {
     const file = join(t.testdir(), 'plan.json')
     const plan = await writeReleased(name, file)
     const args = ['--plan', file, '--beside', await releasedPackage(commit)]
@@ -57,21 +57,21 @@ for (const { name, version, commit } of lastAffected) {
   })
 }
 
-t.test('the switches for bugs in 1.5.0, 1.7.0 and 1.8.0 do not apply to later releases', async (t) => {
+t.test('the exclusions for bugs in versions 1.5.0, 1.7.0 and 1.8.0 do not apply to later releases', async (t) => {
   t.notOk(hasBugsThroughV15(await loadRelease(await releasedPackage('4c08375'))))
   t.notOk(hasBugsThroughV15(present))
   t.notOk(hasSilentGaps(present))
   for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasDiscoveryBugs(release))
 })
 
-t.test('only releases up to 1.6.0 are exempt from the low-bandwidth rules', async (t) => {
+t.test('only releases up to 1.6.0 are exempt from the checks for low-bandwidth links', async (t) => {
   for (const { version, commit } of releases.filter((each) => ['1.6.0', '1.7.0'].includes(each.version))) {
     t.equal(lacksPulls(await loadRelease(await releasedPackage(commit))), version === '1.6.0')
   }
   t.notOk(lacksPulls(present))
 })
 
-t.test('a violation exits with code 1, prints a replay command, and shrinks to a failing plan', async (t) => {
+t.test('on a violation, the search prints a replay command, saves a minimized plan and fails', async (t) => {
   const allowed = ['--beside', await releasedPackage('031fd48'), '--allow', 'counter-peers-disagree']
   const file = join(t.testdir(), 'plan.json')
   const kept = join(t.testdirName, 'released.json')
@@ -82,10 +82,10 @@ t.test('a violation exits with code 1, prints a replay command, and shrinks to a
   t.match(await search(t, '--plan', file, ...allowed), { code: 1, output: /^violated: .* sharedAgrees /m })
 })
 
-t.test('rejects an unknown switch and lists the known ones', async (t) => {
+t.test('--allow rejects an unknown bug name, and lists the valid ones', async (t) => {
   t.match(await search(t, '--allow', 'nothing'), { code: 1, output: /a list of .*counter-peers-disagree/ })
 })
 
-t.test('rejects an unreadable plan and reports its path', async (t) => {
+t.test('--plan rejects an unreadable file, and reports its path', async (t) => {
   t.match(await search(t, '--plan', 'absent.json'), { code: 1, output: /^error: --plan must .* got absent\.json/ })
 })

@@ -15,7 +15,7 @@ const plans: Partial<Record<Rule, string>> = {
   concurrentJoin: 'kept/concurrent-join-hears-old-events',
 }
 
-t.test('fixed seeds find no violations, and exercise every rule often enough', async (t) => {
+t.test('fixed random seeds find no violations, and exercise every rule often enough', async (t) => {
   const { code, output } = await search(t, '--seed', '1', '--count', '120')
   t.equal(code, 0, output)
   t.match(output, /^steps: .*\bkill [1-9].*\nfaults: .*\bpeer:forgotten [1-9]/m)

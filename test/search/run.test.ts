@@ -33,7 +33,7 @@ function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, 
   return { unchecked, releases: [{ ...present, Telepathine: Faulty }] }
 }
 
-t.test('a plan produces the same facts on every run, and restores the thresholds', async (t) => {
+t.test('a plan produces the same trace on every run, and the internal thresholds are restored', async (t) => {
   const before = { ...thresholds }
   const [first, second]: [Fact[], Fact[]] = [[], []]
   const { findings, tally } = await run(plan, { unchecked, trace: (fact) => first.push(fact) })
@@ -46,7 +46,7 @@ t.test('a plan produces the same facts on every run, and restores the thresholds
   t.equal(tally.count('steps', 'weather'), 1)
 })
 
-t.test('a plan with certificates signs its logs, and produces the same facts on every run', async (t) => {
+t.test('a plan with certificates uses signed logs, and produces the same trace on every run', async (t) => {
   const signed = withSignedLogs({ ...plan, world: { ...plan.world, thresholds: { maxSignedBatch: 16 } } })
   const [first, second]: [Fact[], Fact[]] = [[], []]
   const { findings, tally } = await run(signed, { unchecked, trace: (fact) => first.push(fact) })
@@ -56,7 +56,7 @@ t.test('a plan with certificates signs its logs, and produces the same facts on 
   t.ok(tally.count('thresholds', 'maxSignedBatch') > 0)
 })
 
-t.test('a successor reuses a writer ID, unless it runs an earlier release', async (t) => {
+t.test("a replacement peer reuses a counter's writer ID, and old releases run without counterHandoff", async (t) => {
   const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true, release: 0 } as const
   const steps = [1, 2].flatMap((machine): Step[] => [
     { ...start, machine },
@@ -82,7 +82,7 @@ t.test('a successor reuses a writer ID, unless it runs an earlier release', asyn
   t.strictSame((await run(deploy, { unchecked, releases })).findings, [])
 })
 
-t.test('detects a write that the library drops', async (t) => {
+t.test('the search detects a write that the library silently drops', async (t) => {
   const { findings } = await run(
     plan,
     withSet((_, key, write) => key === 'a77' || write()),
@@ -90,7 +90,7 @@ t.test('detects a write that the library drops', async (t) => {
   t.match(findings, [{ rule: 'ownKeys', message: /reads a77 of process 1 .* as undefined/ }])
 })
 
-t.test('detects a drain event that never fires', async (t) => {
+t.test('the search detects a drain event that never fires', async (t) => {
   t.match(
     (
       await run(

@@ -22,14 +22,11 @@ t.test('each known issue has a regression plan', async (t) => {
 })
 
 for (const name of kept) {
-  t.test(
-    `the bug ${name} ${name in knownIssues ? 'still occurs, and its switch avoids it' : 'stays fixed'}`,
-    async (t) => {
-      t.strictSame(await broken(name, getSwitchNames(false)), [])
-      if (!(name in knownIssues)) return
-      const { rule } = await readPlan(join(folder, `${name}.json`))
-      const others = getSwitchNames(false).filter((other) => other !== name)
-      t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
-    },
-  )
+  t.test(`${name} ${name in knownIssues ? 'still occurs, and its switch avoids it' : 'stays fixed'}`, async (t) => {
+    t.strictSame(await broken(name, getSwitchNames(false)), [])
+    if (!(name in knownIssues)) return
+    const { rule } = await readPlan(join(folder, `${name}.json`))
+    const others = getSwitchNames(false).filter((other) => other !== name)
+    t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
+  })
 }

@@ -12,7 +12,7 @@ import {
 
 const id = 7_000_000_042
 
-t.test('a generated value keeps its ID when encoded, and fits its estimated size', async (t) => {
+t.test('a generated value keeps its ID after encoding and decoding, and fits within its estimated size', async (t) => {
   for (const shape of [...flatShapes, ...nestedShapes]) {
     for (const size of [0, 1, 30]) {
       const bytes = encodeValue(createValue(id, { shape, size }), Infinity).slice()
@@ -24,7 +24,7 @@ t.test('a generated value keeps its ID when encoded, and fits its estimated size
   }
 })
 
-t.test('a truncated or overwritten value is reported as damaged', async (t) => {
+t.test('a truncated or overwritten value is reported as corrupt', async (t) => {
   const text = createValue(id, { shape: 'text', size: 50 }) as string
   const bytes = createValue(id, { shape: 'bytes', size: 50 }) as Buffer
   const record = createValue(id, { shape: 'record', size: 50 })

@@ -58,7 +58,7 @@ t.test('limits a batch to 1 MiB, except for a single larger event', async (t) =>
   t.strictSame(batches, [[600_000], [600_000], [2_000_000], [10, 20]])
 })
 
-t.test('a lost batch is reported, and the next one is sent', async (t) => {
+t.test('a failed batch is reported, and the next batch is still sent', async (t) => {
   const { batches, errors, add, settled, confirm } = harness()
   add(1)
   await settled()

@@ -34,7 +34,7 @@ t.test('an exposed method receives its parameters and returns its result', async
   t.strictSame(await other, { number: 1_000, object: { test: true } })
 })
 
-t.test('errors, exceptions, unknown methods and invalid calls reject with a code', async (t) => {
+t.test('invoke() fails with an error code if the method fails or is unknown, or the call is invalid', async (t) => {
   const { nodes, peer } = await pair()
   nodes.servent(1).expose('fails', {
     plainly: function () {
@@ -77,7 +77,7 @@ t.test('errors, exceptions, unknown methods and invalid calls reject with a code
   await rejected
 })
 
-t.test("a second response throws and isn't sent", async (t) => {
+t.test('a method that responds twice causes an error, and only its first response is sent', async (t) => {
   const { nodes, peer } = await pair()
   const errors: string[] = []
   nodes.servent(1).on('error', ({ message }) => errors.push(message))
@@ -92,7 +92,7 @@ t.test("a second response throws and isn't sent", async (t) => {
   t.strictSame(errors, ['should not sent twice.'])
 })
 
-t.test('list returns every method exposed to the caller, including those in nested objects', async (t) => {
+t.test('the built-in list method returns all methods exposed to the caller, including nested ones', async (t) => {
   const { nodes, peer } = await pair()
   const method = (): void => undefined
   const constants = { signals: { kill: method } }
@@ -112,7 +112,7 @@ t.test('list returns every method exposed to the caller, including those in nest
   await refused
 })
 
-t.test('broadcastInvoke returns the number of peers, and calls back for each', async (t) => {
+t.test('broadcastInvoke() returns the number of peers, and calls back once for each', async (t) => {
   const nodes = await Nodes.of(4)
   for (const [index, servent] of nodes.servents.entries()) {
     servent.expose('who', function () {
@@ -163,7 +163,7 @@ t.test('an invocation fails instead of hanging if the peer dies or never respond
   await t.rejects(peer.invoke('never'), { code: 'ERR_STOPPED' })
 })
 
-t.test('a callback that throws is called once, and its servent emits the error', async (t) => {
+t.test('an invoke() callback that throws is called only once, and the servent emits the error', async (t) => {
   const { nodes, peer } = await pair()
   const errors: string[] = []
   nodes.servent(0).on('error', ({ message }) => errors.push(message))
@@ -196,7 +196,7 @@ t.test('expose() rejects an invalid name or value', async (t) => {
   t.throws(() => servent.expose('a', null as never), { code: 'ERR_OPTION' })
 })
 
-t.test('malformed calls settle without disrupting the servent', async (t) => {
+t.test('malformed requests resolve or reject without disrupting the servent that receives them', async (t) => {
   const { nodes } = await pair()
   const work = new Dispatcher(nodes.telepathine(0))
   for (const servent of nodes.servents) servent.on('error', (error) => t.fail(error.message))
@@ -238,7 +238,7 @@ t.test('malformed calls settle without disrupting the servent', async (t) => {
   t.strictSame(heard, ['x'])
 })
 
-t.test("doesn't treat a peer as a servent if its ID is invalid or it lacks the servent service", async (t) => {
+t.test("a peer isn't treated as a servent if it publishes an invalid ID or doesn't serve requests", async (t) => {
   const { nodes } = await pair()
   const stranger = nodes.sim.add()
   await nodes.sim.run(1_000)

@@ -30,7 +30,7 @@ t.test("a node that isn't listening runs its jobs locally and asynchronously", a
   t.strictSame(job.missing, [])
 })
 
-t.test('a local job emits failures as Error objects, and ends if the worker has no function', async (t) => {
+t.test('a local job emits failures as Errors, and ends without data if its worker has no function', async (t) => {
   const servent = new Servent()
   const words = servent.createWorker('word', (word: string, callback: WorkerCallback) => callback(word))
   t.match(await toEnd(words.distribute().run('x')), [{ name: 'Error', message: 'x' }, 'end'])
@@ -76,7 +76,7 @@ t.test('an exception in a listener becomes a process warning if there is no erro
   t.match(await warned, [{ message: 'in a listener of start' }])
 })
 
-t.test('a function without a callback parameter responds with its return value', async (t) => {
+t.test('a worker function without a callback parameter responds with its return value', async (t) => {
   const servent = new Servent()
   const double = servent.createWorker('async', async (n: number) => 2 * n)
   t.strictSame(await toEnd(double.distribute().run(4)), [8, 'end'])
@@ -102,7 +102,7 @@ t.test('a function without a callback parameter responds with its return value',
   )
 })
 
-t.test('waits for the callback if the function can receive one, regardless of its return value', async (t) => {
+t.test('if a worker function takes a callback, the job waits for it and ignores the return value', async (t) => {
   const servent = new Servent()
   const later = (callback: unknown): unknown => setImmediate(callback as WorkerCallback, null, 'called back')
   const works = [

@@ -32,7 +32,7 @@ t.test('close() delivers earlier events, even if listen() is called immediately 
   t.strictSame(nodes.counts(), [1, 1])
 })
 
-t.test("a peer that stops right after a burst still delivers its servent's events", async (t) => {
+t.test("a servent's events are delivered even if its peer stops right after a burst", async (t) => {
   const nodes = await Nodes.of(2)
   const [heard, reported] = [heardBy(nodes.servent(1)), reportedBy(nodes.servent(0))]
   for (const n of [1, 2, 3]) nodes.servent(0).broadcast('n', n, large)
@@ -40,7 +40,7 @@ t.test("a peer that stops right after a burst still delivers its servent's event
   t.strictSame([heard, reported], [[1, 2, 3], []])
 })
 
-t.test('an event whose listener closes the receiver is not reported as lost', async (t) => {
+t.test("an event isn't reported as lost if its listener closes the receiving servent", async (t) => {
   const nodes = await Nodes.of(2)
   const reported = reportedBy(nodes.servent(0))
   nodes.servent(1).on('n', () => nodes.servent(1).close())
@@ -71,7 +71,7 @@ for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
   })
 }
 
-t.test("a removed peer receives earlier events, and a new servent at its address isn't ignored", async (t) => {
+t.test("peer.destroy() delivers earlier events, and doesn't block a new servent at the same address", async (t) => {
   const nodes = await Nodes.of(2)
   const [first, second] = nodes.servents as [Servent, Servent]
   const [heardByFirst, heardBySecond] = [heardBy(first), heardBy(second)]
@@ -113,7 +113,7 @@ t.test('mutating a response after sending it has no effect', async (t) => {
   t.strictSame(results, [{ value: { n: 2 } }])
 })
 
-t.test('after a stall, holds events, jobs and invocations unchanged until it has reconnected', async (t) => {
+t.test('after a stall, a servent buffers its events, jobs and method calls until it has reconnected', async (t) => {
   const nodes = await Nodes.of(2)
   const [sender, receiver] = [nodes.servent(0), nodes.servent(1)]
   const seen: [what: string, value: unknown][] = []

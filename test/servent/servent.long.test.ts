@@ -35,77 +35,74 @@ async function start(port: number, others: ReadonlyMap<number, Program>, folder 
 }
 
 const seed = Number(process.env['SEED'] ?? 1)
-void t.test(
-  `every event and job arrives or is reported while nodes stop, crash and stall (seed ${seed})`,
-  async (t) => {
-    const random = seededRandom(seed)
-    const firstPort = await freePorts(3)
-    const live = new Map<number, Program>()
-    const all: Program[] = []
-    const add = async (port: number): Promise<void> => {
-      const node = await start(port, live)
-      const [, , missing, data = ''] = node.logged('end')[0] ?? []
-      const answers = data.split(',').length
-      t.ok(answers === live.size + 1 || Number(missing) > 0, `the first job: ${answers} answers, ${missing} missing`)
-      live.set(port, node)
-      all.push(node)
-    }
-    for (let i = 0; i < 3; i++) await add(firstPort + i)
+void t.test(`every event and job arrives or is reported as lost despite node failures (seed ${seed})`, async (t) => {
+  const random = seededRandom(seed)
+  const firstPort = await freePorts(3)
+  const live = new Map<number, Program>()
+  const all: Program[] = []
+  const add = async (port: number): Promise<void> => {
+    const node = await start(port, live)
+    const [, , missing, data = ''] = node.logged('end')[0] ?? []
+    const answers = data.split(',').length
+    t.ok(answers === live.size + 1 || Number(missing) > 0, `the first job: ${answers} answers, ${missing} missing`)
+    live.set(port, node)
+    all.push(node)
+  }
+  for (let i = 0; i < 3; i++) await add(firstPort + i)
 
-    const killed = new Set<Program>()
-    let plan: NodeJS.Signals[] = []
-    for (let round = 0; round < Number(process.env['ROUNDS'] ?? 4); round++) {
-      if (plan.length === 0) plan = shuffle(random, ['SIGTERM', 'SIGKILL'])
-      const signal = plan.pop()!
-      const [port, busyPort] = shuffle(random, [...live.keys()]) as [number, number]
-      const [victim, busy] = [live.get(port)!, live.get(random.unit() < 0.5 ? busyPort : port)!]
-      for (const node of live.values()) node.order('emit', 100 + random.below(200), random.below(30_000))
-      await sleep(random.below(30))
-      busy.child.kill('SIGSTOP')
-      await sleep(random.below(100))
-      victim.child.kill(signal)
-      if (signal === 'SIGKILL') killed.add(victim)
-      live.delete(port)
-      for (const node of live.values()) node.order('emit', 100, random.below(30_000))
-      await sleep(random.below(200))
-      busy.child.kill('SIGCONT')
-      await victim.ended
-      await add(port)
-    }
-    for (const node of live.values()) node.child.kill('SIGTERM')
-    await Promise.all(all.map(({ ended }) => ended))
+  const killed = new Set<Program>()
+  let plan: NodeJS.Signals[] = []
+  for (let round = 0; round < Number(process.env['ROUNDS'] ?? 4); round++) {
+    if (plan.length === 0) plan = shuffle(random, ['SIGTERM', 'SIGKILL'])
+    const signal = plan.pop()!
+    const [port, busyPort] = shuffle(random, [...live.keys()]) as [number, number]
+    const [victim, busy] = [live.get(port)!, live.get(random.unit() < 0.5 ? busyPort : port)!]
+    for (const node of live.values()) node.order('emit', 100 + random.below(200), random.below(30_000))
+    await sleep(random.below(30))
+    busy.child.kill('SIGSTOP')
+    await sleep(random.below(100))
+    victim.child.kill(signal)
+    if (signal === 'SIGKILL') killed.add(victim)
+    live.delete(port)
+    for (const node of live.values()) node.order('emit', 100, random.below(30_000))
+    await sleep(random.below(200))
+    busy.child.kill('SIGCONT')
+    await victim.ended
+    await add(port)
+  }
+  for (const node of live.values()) node.child.kill('SIGTERM')
+  await Promise.all(all.map(({ ended }) => ended))
 
-    for (const [i, sender] of all.entries()) {
-      for (const [j, receiver] of all.entries()) {
-        const accepted = events(sender, 'accepted', receiver)
-        if (accepted.length === 0) continue
-        const heard = events(receiver, 'heard', sender)
-        const known = new Set([...heard, ...events(sender, 'undelivered', receiver)])
-        // A killed sender can't report the events that it hadn't sent yet.
-        const last = killed.has(sender) ? Math.max(-1, ...known) : Infinity
-        const what = `node ${i} to ${j}: ${heard.length} of ${accepted.length} heard`
-        t.strictSame(
-          accepted.filter((n) => n <= last && !known.has(n)),
-          [],
-          what,
-        )
-        t.strictSame(
-          heard,
-          accepted.filter((n) => heard.includes(n)),
-          'once, in order, and meant for this process',
-        )
-      }
-      const ends = sender.logged('end')
-      if (!killed.has(sender)) t.equal(ends.length, sender.logged('job').length, `node ${i}: each job ends`)
-      const wrong = ends.filter(([n, nodes, missing, list = '']) => {
-        const data = list === '' ? [] : list.split(',')
-        return data.some((each) => each !== n) || data.length + Number(missing) < Number(nodes)
-      })
-      t.strictSame(wrong, [], `node ${i}: each node answers a job with its parameter, or is missing`)
-      t.equal(sender.stderr, '')
+  for (const [i, sender] of all.entries()) {
+    for (const [j, receiver] of all.entries()) {
+      const accepted = events(sender, 'accepted', receiver)
+      if (accepted.length === 0) continue
+      const heard = events(receiver, 'heard', sender)
+      const known = new Set([...heard, ...events(sender, 'undelivered', receiver)])
+      // A killed sender can't report the events that it hadn't sent yet.
+      const last = killed.has(sender) ? Math.max(-1, ...known) : Infinity
+      const what = `node ${i} to ${j}: ${heard.length} of ${accepted.length} heard`
+      t.strictSame(
+        accepted.filter((n) => n <= last && !known.has(n)),
+        [],
+        what,
+      )
+      t.strictSame(
+        heard,
+        accepted.filter((n) => heard.includes(n)),
+        'once, in order, and meant for this process',
+      )
     }
-  },
-)
+    const ends = sender.logged('end')
+    if (!killed.has(sender)) t.equal(ends.length, sender.logged('job').length, `node ${i}: each job ends`)
+    const wrong = ends.filter(([n, nodes, missing, list = '']) => {
+      const data = list === '' ? [] : list.split(',')
+      return data.some((each) => each !== n) || data.length + Number(missing) < Number(nodes)
+    })
+    t.strictSame(wrong, [], `node ${i}: each node answers a job with its parameter, or is missing`)
+    t.equal(sender.stderr, '')
+  }
+})
 
 void t.test('exchanges events with earlier releases, and delivers its last events on close()', async (t) => {
   for (const { version, commit } of mixedClusterReleases) {

@@ -12,7 +12,7 @@ import { long } from '../fixtures/long.js'
 const echo = (value: unknown, callback: WorkerCallback): void => callback(null, value)
 const never = (): void => undefined
 
-t.test('connecting to any one node connects a node to all of them', async (t) => {
+t.test('a node that connects to any one node discovers all the others', async (t) => {
   const nodes = await Nodes.of(5)
   t.strictSame(nodes.counts(), [4, 4, 4, 4, 4])
   const [first, second] = nodes.servents as [Servent, Servent]
@@ -21,7 +21,7 @@ t.test('connecting to any one node connects a node to all of them', async (t) =>
   t.match(first.id, /^[0-9A-F]{24}$/)
 })
 
-t.test('a job started in a peer event listener reaches the new peer', async (t) => {
+t.test('a job started in a listener for the peer event reaches the new peer', async (t) => {
   const sim = new Simulation({ peers: 6, seed: 1, latencyMs: [0.5, 30] })
   const outcomes: unknown[] = []
   for (const peer of sim.peers) {
@@ -41,7 +41,7 @@ t.test('a job started in a peer event listener reaches the new peer', async (t) 
   for (const { names, data } of outcomes as { names: string[]; data: string[] }[]) t.strictSame(data, names)
 })
 
-long('an event from an undiscovered peer is delivered once it is discovered', async (t) => {
+long("an event from a peer that isn't known yet is delivered once that peer is discovered", async (t) => {
   for (let seed = 1; seed <= 5; seed++) {
     const sim = new Simulation({ peers: 6, seed, latencyMs: [0.5, 60] })
     const heard = new Set<string>()
@@ -72,7 +72,7 @@ t.test('events from a peer that is never discovered are dropped', async (t) => {
   await refused
 })
 
-t.test('a job runs on every node including the local one, and emits data for each and then end', async (t) => {
+t.test('a job runs on every node, and emits one data event per node followed by an end event', async (t) => {
   const nodes = await Nodes.of(3)
   const worker = nodes.workers<[max: number]>('random', () => (max, callback) => {
     callback(null, Math.floor(Math.random() * max))
@@ -107,7 +107,7 @@ t.test('a job ends at its timeout with the data received so far, and ignores lat
   t.equal(calls, 3)
 })
 
-t.test('ignores a late response from the local node', async (t) => {
+t.test('a job that has timed out ignores a late response from the local node', async (t) => {
   const nodes = await Nodes.of(2)
   let late: WorkerCallback = never
   const worker = nodes.workers<[]>('slow', (index) => (callback) => {
@@ -124,23 +124,20 @@ t.test('ignores a late response from the local node', async (t) => {
 })
 
 for (const silent of [false, true]) {
-  t.test(
-    `without a timeout, a job ends when the remaining node ${silent ? 'becomes unresponsive' : 'dies'}`,
-    async (t) => {
-      const nodes = await Nodes.of(3)
-      const worker = nodes.workers<[]>('slow', (index) => (callback) => index === 2 || callback(null, index))
-      const job = worker.distribute()
-      const followed = nodes.follow(job)
-      job.run()
-      await nodes.sim.run(1_000)
-      t.strictSame(followed.events, ['start', 'data', 'data'])
-      nodes.sim.crash(2, { silent })
-      await nodes.sim.run(10_000)
-      t.strictSame(followed.events, ['start', 'data', 'data', 'end'])
-      t.strictSame(job.missing, [{ peer: nodes.name(2), reason: 'ERR_PEER_LOST' }])
-      t.strictSame(nodes.counts().slice(0, 2), [1, 1])
-    },
-  )
+  t.test(`a job with no timeout ends when its last node ${silent ? 'becomes unresponsive' : 'dies'}`, async (t) => {
+    const nodes = await Nodes.of(3)
+    const worker = nodes.workers<[]>('slow', (index) => (callback) => index === 2 || callback(null, index))
+    const job = worker.distribute()
+    const followed = nodes.follow(job)
+    job.run()
+    await nodes.sim.run(1_000)
+    t.strictSame(followed.events, ['start', 'data', 'data'])
+    nodes.sim.crash(2, { silent })
+    await nodes.sim.run(10_000)
+    t.strictSame(followed.events, ['start', 'data', 'data', 'end'])
+    t.strictSame(job.missing, [{ peer: nodes.name(2), reason: 'ERR_PEER_LOST' }])
+    t.strictSame(nodes.counts().slice(0, 2), [1, 1])
+  })
 }
 
 t.test("a job emits a worker's error with its properties, and treats it as that node's response", async (t) => {
@@ -172,7 +169,7 @@ t.test("treats a worker's error as a response even if it has a Telepathine error
   }
 })
 
-t.test('emits falsy responses as data', async (t) => {
+t.test('a job emits a data event even for a falsy response', async (t) => {
   const nodes = await Nodes.of(2)
   const values = [0, '', null, false, undefined, Number.NaN]
   const worker = nodes.workers<[at: number]>('false', () => (at, callback) => callback(null, values[at]))
@@ -183,7 +180,7 @@ t.test('emits falsy responses as data', async (t) => {
   }
 })
 
-t.test("nodes without the worker or its function don't delay the end of a job", async (t) => {
+t.test("a job doesn't wait for nodes that lack the worker or have no function for it", async (t) => {
   const nodes = await Nodes.of(4)
   nodes.servent(0).createWorker('some', echo)
   nodes.servent(1).createWorker('some', echo)
@@ -200,7 +197,7 @@ t.test('a job ends even if no node has a function for its worker', async (t) => 
   t.strictSame(events, ['start', 'end'])
 })
 
-t.test('on every node, the function gets the parameters, a callback and its worker as this', async (t) => {
+t.test("a worker function gets the job's parameters and a callback, with this set to the worker", async (t) => {
   const nodes = await Nodes.of(2)
   const got: unknown[] = []
   const worker = nodes.workers<unknown[]>(
@@ -237,7 +234,7 @@ t.test('concurrent jobs on the same worker have their own IDs and results', asyn
   for (const job of jobs) t.match(String(job), /^\[Job: [0-9A-F]{24}\]$/)
 })
 
-t.test('uses only the first response from each node', async (t) => {
+t.test('a job uses only the first response from each node', async (t) => {
   const nodes = await Nodes.of(2)
   const worker = nodes.workers<[]>('twice', (index) => (callback) => {
     callback(null, index)
@@ -266,7 +263,7 @@ t.test('an exception in a worker is emitted by the job, not by the servent', asy
   }
 })
 
-t.test("an exception thrown after responding is emitted by the worker's servent", async (t) => {
+t.test('if a worker throws after responding, its own servent emits the error', async (t) => {
   const nodes = await Nodes.of(2)
   const errors: string[] = []
   nodes.servent(1).on('error', ({ message }) => errors.push(message))
@@ -290,7 +287,7 @@ t.test('a job without an error listener ends normally', async (t) => {
   t.equal(ends, 1)
 })
 
-t.test('an exception in a listener is emitted by the servent, and does not stop the job', async (t) => {
+t.test("an exception in a job's listener is emitted by the servent, and doesn't stop the job", async (t) => {
   const nodes = await Nodes.of(2)
   const errors: string[] = []
   nodes.servent(0).on('error', ({ message }) => errors.push(message))
@@ -383,7 +380,7 @@ t.test('broadcast() returns the number of peers, and each receives the event onc
   t.equal(new Servent().broadcast('e'), 0)
 })
 
-t.test('peer.emit() reaches only that peer, which can respond', async (t) => {
+t.test('peer.emit() sends an event to only that peer, which can reply with its own event', async (t) => {
   const nodes = await Nodes.of(3)
   const heard: unknown[] = []
   for (const [index, servent] of nodes.servents.entries()) {
@@ -440,7 +437,7 @@ t.test("rejects reserved event names and values that can't be sent", async (t) =
   }
 })
 
-t.test('a timer started by a worker outlives its job and can start another', async (t) => {
+t.test('a worker can start another job from a timer after its own job has ended', async (t) => {
   const nodes = await Nodes.of(2)
   const echoes = nodes.workers<[]>('echo', (index) => (callback) => callback(null, index))
   const later = echoes.distribute()
@@ -455,7 +452,7 @@ t.test('a timer started by a worker outlives its job and can start another', asy
   t.strictSame(data.sort(), [0, 1])
 })
 
-t.test('a dead peer emits end, and has a new ID when it returns', async (t) => {
+t.test('a Peer object emits the end event when its node dies, and the restarted node has a new ID', async (t) => {
   const nodes = await Nodes.of(2)
   const told: string[] = []
   const [peer] = Object.values(nodes.servent(0).peers) as [Peer]
@@ -512,7 +509,7 @@ long('every job ends once with at most one response per node, despite crashes an
   }
 })
 
-t.test('a removed peer is ignored until it is reconnected', async (t) => {
+t.test('removePeer() makes a servent ignore a peer until addPeer() is called', async (t) => {
   const nodes = await Nodes.of(3)
   const heard: unknown[] = []
   for (const [index, servent] of nodes.servents.entries()) servent.on('e', (peer) => heard.push([index, peer.name]))
@@ -543,7 +540,7 @@ t.test('a removed peer is ignored until it is reconnected', async (t) => {
   t.strictSame(nodes.counts(), [1, 2, 2])
 })
 
-t.test('createWorker() rejects a duplicate name unless no function is passed', async (t) => {
+t.test('createWorker() throws if a function is already registered for the name and another is passed', async (t) => {
   const servent = new Servent()
   servent.createWorker('a', echo)
   t.throws(() => servent.createWorker('a', echo), { code: 'ERR_BUSY' })
@@ -552,7 +549,7 @@ t.test('createWorker() rejects a duplicate name unless no function is passed', a
   t.throws(() => servent.createWorker('b', 'work' as never), { code: 'ERR_OPTION' })
 })
 
-t.test('rejects invalid options and addresses, and peer options combined with an existing peer', async (t) => {
+t.test('a servent rejects invalid options, ports and addresses', async (t) => {
   const nodes = await Nodes.of(1)
   const peer = nodes.telepathine(0)
   t.throws(() => new Servent({ clutser: 'x' } as never), { code: 'ERR_OPTION' })

@@ -23,7 +23,7 @@ const runs: readonly (readonly [Scenario, readonly number[]])[] = [
 for (const { version, commit } of mixedClusterReleases) {
   for (const [scenario, seeds] of runs) {
     for (const seed of seeds) {
-      t.test(`${scenario.name} with seed ${seed} passes in a mixed cluster with ${version}`, async (t) => {
+      t.test(`the ${scenario.name} scenario passes with seed ${seed} and peers on version ${version}`, async (t) => {
         const settings = { ...defaultSettings, seed, beside: await releasedPackage(commit) }
         const outcome = await scenario.run(settings, () => {})
         t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(scenario, settings, 'npm run simulate --'))
@@ -41,7 +41,7 @@ t.test("the latest release's simulator passes in a mixed cluster with the curren
   t.strictSame({ converged, violations }, { converged: true, violations: [] })
 })
 
-t.test('a peer picks one of two releases at random each time it starts', (t) => {
+t.test('in a mixed cluster, each peer picks one of the two releases at random whenever it starts', (t) => {
   const other: Release = { ...present }
   const releaseOf = mixedReleases(1, other)
   const drawn = Array.from({ length: 100 }, (_, i) => releaseOf(i % 10, Math.floor(i / 10)))

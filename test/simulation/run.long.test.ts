@@ -36,7 +36,7 @@ function result({ stdout }: Printed): Record<string, unknown> {
   return JSON.parse(stdout) as Record<string, unknown>
 }
 
-t.test('converge prints one JSON object, which is deterministic except for the wall time', async (t) => {
+t.test('the converge scenario prints one JSON object, which is deterministic except for elapsed time', async (t) => {
   const settings = { peers: 30, loss: 0.01, times: 5, seed: 7 }
   const first = await simulate('converge', settings)
   t.ok(first.isWell)
@@ -104,7 +104,7 @@ t.test('text output has one line per seed', async (t) => {
   )
 })
 
-t.test('gray prints its faults as a table or a JSON array, for one or several seeds', async (t) => {
+t.test('the gray failure scenario prints its results as a table or as JSON, for one or several seeds', async (t) => {
   const settings = { peers: 2, seconds: 1 }
   const faults = [{ fault: 'deaf', droppedMs: null, keyed: { calls: 5 } }, { fault: 'mute' }]
   t.has(result(await simulate('gray', settings)), { faults })
@@ -140,7 +140,7 @@ t.test('the heap estimate grows with the square of the number of peers', async (
   t.ok(heapBytes('converge', 10_000) > 20e9)
 })
 
-t.test('the heap estimate exceeds the default Node.js heap if 1,000 peers all write keys', async (t) => {
+t.test('the heap estimate for write-heavy scenarios with 1,000 peers exceeds 8 GiB', async (t) => {
   for (const scenario of ['join', 'churn', 'partition', 'overload'])
     t.ok(heapBytes(scenario, 1_000) > 2 ** 33, scenario)
 })

@@ -156,7 +156,7 @@ t.test('traffic is counted by class and by peer', async (t) => {
   )
 })
 
-t.test('a value that was never set is a violation', async (t) => {
+t.test('a replicated value that the simulator never saw being set is a violation', async (t) => {
   const sim = new Simulation({ peers: 2, seed: 9 })
   await sim.run(1_000)
   const [a, b] = sim.peers as [Telepathine, Telepathine]
@@ -168,7 +168,7 @@ t.test('a value that was never set is a violation', async (t) => {
   t.strictSame(sim.violations[0]?.peers, [b.name, a.name])
 })
 
-t.test('a decreasing version is a violation even without a notification', async (t) => {
+t.test('a log version that decreases is a violation, even without a change notification', async (t) => {
   const sim = new Simulation({ peers: 3, seed: 10 })
   await sim.run(3_000)
   const [a, b] = sim.peers as [Telepathine, Telepathine]
@@ -239,7 +239,7 @@ t.test('a restarted peer can set an old key again without a violation', async (t
   }
 })
 
-t.test('a key that was set before a start expires without a violation', async (t) => {
+t.test('a key that was set before its peer started or restarted expires without a violation', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [observer, owner] = sim.peers as [Telepathine, Telepathine]
   const expired: string[] = []
@@ -256,7 +256,7 @@ t.test('a key that was set before a start expires without a violation', async (t
   t.strictSame(sim.violations, [])
 })
 
-t.test('the checks do not list all keys on every expiry, and still handle an undefined value', async (t) => {
+t.test('the invariant checks do not list all keys on every expiry, and accept a key set to undefined', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [observer, owner] = sim.peers as [Telepathine, Telepathine]
   owner.set('empty', undefined)
@@ -269,7 +269,7 @@ t.test('the checks do not list all keys on every expiry, and still handle an und
   t.strictSame(sim.violations, [])
 })
 
-t.test('a peer with a different cluster name is rejected, and does not found its own cluster', async (t) => {
+t.test('a peer with a different cluster name is rejected, and does not start a new cluster', async (t) => {
   const options = { cluster: 'blue' }
   const sim = new Simulation({ peers: 2, options })
   await sim.run(2_000)
@@ -283,7 +283,7 @@ t.test('a peer with a different cluster name is rejected, and does not found its
   t.ok(sim.peers[0]?.isComplete)
 })
 
-t.test('persistShared data survives crashing or stopping all peers, without using the real disk', async (t) => {
+t.test('persistShared data survives a crash or shutdown of all peers, without using the real disk', async (t) => {
   const persistShared = join(import.meta.dirname, 'never-created')
   const restartAll = async (sim: Simulation): Promise<unknown[]> => {
     for (const index of sim.peers.keys()) sim.crash(index)

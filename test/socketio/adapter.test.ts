@@ -11,7 +11,7 @@ import { cluster, heard, type Member } from './fixtures/cluster.js'
 const circular: Record<string, unknown> = {}
 circular['self'] = circular
 
-t.test('separates applications by the key, streamName and channelPrefix options of other adapters', async (t) => {
+t.test('the key, streamName and channelPrefix options isolate applications', async (t) => {
   const peer = new Telepathine(0)
   const counts = (...all: SocketIOAdapterOptions[]): Promise<number[]> => {
     const namespaces = all.map((options) => new Server({ adapter: createAdapter(peer, options) }).of('/'))
@@ -24,13 +24,13 @@ t.test('separates applications by the key, streamName and channelPrefix options 
   t.match(warnings, [/option key must be a string/])
 })
 
-t.test('with two servers', async (t) => {
+t.test('in a cluster of two servers', async (t) => {
   // A request waits up to one second for servers that haven't been discovered yet.
   usePausableTime(t)
   const members = await cluster(t, 2)
   const [a, b] = members as [Member, Member]
 
-  await t.test('all clients receive the same arguments, with or without an acknowledgment', async (t) => {
+  await t.test('local and remote clients receive the same arguments, with or without an acknowledgment', async (t) => {
     const values = [Object.assign(new Error('sold out'), { status: 409 }), '\ud83e']
     const expected = [{ status: 409 }, '\ud83e']
     const calls = heard([a.client, b.client], 'news')
@@ -59,7 +59,7 @@ t.test('with two servers', async (t) => {
     t.match(warnings, [/omits socket.handshake.auth/, /omits socket.data.model.*circular/])
   })
 
-  await t.test("a request fails immediately if it or its response can't be serialized", async (t) => {
+  await t.test('serverSideEmitWithAck() fails immediately on unserializable arguments or responses', async (t) => {
     b.server.on('ask', (answer: (value: unknown) => void) => answer(circular))
     const warnings = await captureWarnings(() => {
       return t.rejects(a.server.serverSideEmitWithAck('ask'), { code: 'ERR_VALUE', message: /response.*circular/ })

@@ -144,7 +144,7 @@ t.test('a response goes to only one server, and closed servers receive nothing',
   )
 })
 
-t.test('peers without servers receive no frames, and calls are unaffected', async (t) => {
+t.test('a peer without a Socket.IO server receives no adapter traffic, and still serves calls', async (t) => {
   const sim = new Simulation({ peers: 3 })
   const works = sim.peers.map((peer) => new Dispatcher(peer))
   works[2]!.serve('double', (value: number) => 2 * value)
@@ -167,7 +167,7 @@ t.test('peers without servers receive no frames, and calls are unaffected', asyn
   )
 })
 
-t.test('a peer that restarts without servers receives no frames', async (t) => {
+t.test('a peer that restarts without a Socket.IO server receives no more adapter traffic', async (t) => {
   const [sim, [a]] = await setup(2)
   sim.crash(1)
   await sim.run(100)
@@ -196,7 +196,7 @@ t.test('discards a frame that arrives while the peer is shutting down', async (t
   t.equal(sent.messages, before, 'none goes to a peer that is unknown by now')
 })
 
-t.test('a closing server waits for a stalled peer, but not for a dead one', async (t) => {
+t.test('waitForDelivery() waits for a stalled peer, but not for a dead one', async (t) => {
   const [sim, [sender, receiver]] = await setup(3, { seed: 1 })
   const seen: number[] = []
   const close = (): void =>
@@ -216,7 +216,7 @@ t.test('a closing server waits for a stalled peer, but not for a dead one', asyn
   t.equal(warnings.length, 1)
 })
 
-t.test('a peer that emits and then stops delivers its messages, at any stage of joining', async (t) => {
+t.test("a peer that emits and then stops delivers its messages, even if it hadn't finished joining", async (t) => {
   const [sim, [a, b]] = await setup(2)
   for (const point of ['start', 'ready', 'joined', 'closed'] as const) {
     const peer = sim.add()
@@ -252,7 +252,7 @@ t.test('a message reaches a newly opened namespace, but not peers in another Soc
   t.ok(received.bytes - before < 1_000)
 })
 
-t.test("a message sent while joining doesn't reach a peer that started later", async (t) => {
+t.test("a message buffered while its peer is joining doesn't reach a peer that starts afterwards", async (t) => {
   const [sim] = await setup(1)
   sim.crash(0)
   const early = new Listener(sim.add(), 'early')
@@ -266,7 +266,7 @@ t.test("a message sent while joining doesn't reach a peer that started later", a
   t.strictSame(late.received.get('early'), [1])
 })
 
-t.test('stop() waits for a stalled peer, and warns if it times out', async (t) => {
+t.test('peer.stop() waits to deliver messages to a stalled peer, and warns if it times out', async (t) => {
   const [sim, [patient, hasty, receiver]] = await setup(3)
   sim.pause(2, 1_500)
   patient!.publish(10)
@@ -282,7 +282,7 @@ t.test('stop() waits for a stalled peer, and warns if it times out', async (t) =
   t.equal(warnings.length, 1)
 })
 
-t.test('a closed server is announced only once for all the messages it sends in one tick', async (t) => {
+t.test('if a closed server sends many messages in one tick, others see it rejoin and leave only once', async (t) => {
   const [sim, [closed, other]] = await setup(2)
   closed!.hub.close(closed!)
   closed!.publish(100)
@@ -293,7 +293,7 @@ t.test('a closed server is announced only once for all the messages it sends in 
   )
 })
 
-t.test("a frame that arrives after its sender's leave message causes no warning at shutdown", async (t) => {
+t.test("a late frame from a peer that has already left doesn't cause a warning at shutdown", async (t) => {
   const [sim, [stays, leaves]] = await setup(2)
   const sender = getPeerPort(sim.peers[1]).incarnation
   await Promise.all([sim.peers[1]!.stop(), sim.run(2_000)])
@@ -303,7 +303,7 @@ t.test("a frame that arrives after its sender's leave message causes no warning 
   t.equal(leaves!.received.size, 0)
 })
 
-t.test('stopping during startup warns about buffered packets', async (t) => {
+t.test('a peer that is stopped during startup warns if it has unsent Socket.IO packets', async (t) => {
   const [sim] = await setup(1)
   for (const count of [0, 1]) {
     const peer = sim.add()

@@ -13,7 +13,7 @@ import { until } from '../fixtures/until.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 import { cluster, connect, heard, know, type Member } from './fixtures/cluster.js'
 
-t.test("a paused server misses no packets, and requests don't wait for a killed one", async (t) => {
+t.test("a paused server misses no packets, and fetchSockets() doesn't wait for a killed server", async (t) => {
   const members = await cluster(t, 2)
   const server = members[0]!.server
   const script = new Script(t, join(import.meta.dirname, 'fixtures/server-process.ts'), [members[0]!.peer.name])
@@ -44,30 +44,27 @@ t.test("a paused server misses no packets, and requests don't wait for a killed 
 })
 
 for (const { version, commit } of mixedClusterReleases) {
-  t.test(
-    `a peer from release ${version} works alongside Socket.IO servers and gets none of their frames`,
-    async (t) => {
-      const members = await cluster(t, 2)
-      const folder = await releasedPackage(commit)
-      const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
-      const { Dispatcher } = (await import(join(folder, 'dist/lib/work/index.js'))) as typeof work
-      const old = await new Telepathine(0, [members[0]!.peer.name]).start().ready()
-      t.teardown(() => old.stop())
-      new Dispatcher(old).serve('double', (value: number) => 2 * value)
-      const caller = new work.Dispatcher(members[1]!.peer)
-      await caller.waitFor('double')
+  t.test(`a peer from release ${version} receives no traffic from the Socket.IO servers in its cluster`, async (t) => {
+    const members = await cluster(t, 2)
+    const folder = await releasedPackage(commit)
+    const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
+    const { Dispatcher } = (await import(join(folder, 'dist/lib/work/index.js'))) as typeof work
+    const old = await new Telepathine(0, [members[0]!.peer.name]).start().ready()
+    t.teardown(() => old.stop())
+    new Dispatcher(old).serve('double', (value: number) => 2 * value)
+    const caller = new work.Dispatcher(members[1]!.peer)
+    await caller.waitFor('double')
 
-      const calls = heard(
-        members.map(({ client }) => client),
-        'news',
-      )
-      for (let i = 0; i < 100; i++) members[0]!.server.emit('news', i)
-      await until(() => calls.every(({ length }) => length === 100))
-      t.equal(await caller.request('double', 4), 8)
-      t.equal((await members[0]!.server.fetchSockets()).length, 2)
-      t.equal(old.rejections, 0)
-    },
-  )
+    const calls = heard(
+      members.map(({ client }) => client),
+      'news',
+    )
+    for (let i = 0; i < 100; i++) members[0]!.server.emit('news', i)
+    await until(() => calls.every(({ length }) => length === 100))
+    t.equal(await caller.request('double', 4), 8)
+    t.equal((await members[0]!.server.fetchSockets()).length, 2)
+    t.equal(old.rejections, 0)
+  })
 }
 
 t.test('exchanges packets with a 1.1.0 server, and delivers the last ones on close()', async (t) => {

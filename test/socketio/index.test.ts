@@ -200,7 +200,7 @@ t.test('large and small packets arrive in order', async (t) => {
   t.ok(large.equals((calls[0]![1] as [Buffer])[0]))
 })
 
-t.test("clients of a new server don't receive earlier packets", async (t) => {
+t.test("clients of a new server don't receive packets emitted before it joined", async (t) => {
   const members = await cluster(t, 2)
   members[0]!.server.emit('news', 'old')
   const newcomer = await member(t, members[0]!.peer.name)
@@ -344,7 +344,7 @@ t.test('reports callback errors and unserializable data as warnings', async (t) 
   t.match(warnings, [/by a handler/, /by a callback/, /circular/, /circular/])
 })
 
-t.test("a packet that expects an acknowledgment from one socket isn't sent to other servers", async (t) => {
+t.test("socket.emitWithAck() on a local socket isn't forwarded to other servers", async (t) => {
   const recovery = { maxDisconnectionDuration: 60_000 }
   const members = await cluster(t, 2, { server: { connectionStateRecovery: recovery } })
   const [a, b] = members as [Member, Member]
@@ -363,7 +363,7 @@ t.test('createAdapter() rejects invalid arguments', async (t) => {
   t.throws(() => createAdapter(new Telepathine(0), { name: 1 as unknown as string }), { code: 'ERR_OPTION' })
 })
 
-t.test('a server that stops right after a burst still delivers all of it', async (t) => {
+t.test('a server that stops right after a burst of packets still delivers all of them', async (t) => {
   const [receiver, closing, stopping] = (await cluster(t)) as [Member, Member, Member]
   const [calls] = heard([receiver.client], 'news')
   const burst = ({ server }: Member): void => {

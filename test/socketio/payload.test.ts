@@ -67,7 +67,7 @@ t.test('clients on another server receive the same packet as local clients', asy
   }
 })
 
-t.test('plain arguments are not copied', async (t) => {
+t.test("toPayload() doesn't copy arguments that need no conversion", async (t) => {
   const data = ['news', { list: [1, null], at: new Date(5), bytes: Buffer.from('a') }]
   t.equal(toPayload(data, {}, true).data, data)
 })
@@ -79,7 +79,7 @@ t.test("rejects arguments that can't be encoded for clients before sending them"
   t.throws(() => sent(['news', { id: 1n }]), TypeError)
 })
 
-t.test("a custom parser receives types that JSON can't represent", async (t) => {
+t.test("with a custom Socket.IO parser, types that JSON can't represent are preserved", async (t) => {
   const rich = [1n, new Map([[1, 2]]), new Set([1]), new Date(5), undefined]
   t.strictSame(sent(rich, false), rich)
   t.strictSame(sent([new Prices([['tea', 3]]), new SoldOut()], false), [{ tea: 3 }, { status: 409 }])

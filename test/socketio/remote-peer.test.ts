@@ -37,7 +37,7 @@ function receive(peer: RemotePeer, acknowledged: number, first: number, ...parts
   return peer.receive(readHeader(frame)!, frame)
 }
 
-t.test('holds parts while the connection is full, and resends them until they are acknowledged', async (t) => {
+t.test('holds back message parts under backpressure, and resends them until they are acknowledged', async (t) => {
   const { peer, sent } = setup(30_000)
   for (let i = 0; i < 4; i++) peer.add(splitIntoParts(encodeMessage('x'.repeat(40_000).split(' '))))
   peer.flush()
@@ -56,7 +56,7 @@ t.test('holds parts while the connection is full, and resends them until they ar
   t.equal(peer.nextSequence, 6)
 })
 
-t.test('resends unacknowledged parts on the second check', async (t) => {
+t.test('resendIfOverdue() resends a message only if it is still unacknowledged on the second call', async (t) => {
   const { peer, sent } = setup()
   peer.flush()
   t.ok(peer.resendIfOverdue())
@@ -76,7 +76,7 @@ t.test('stops buffering for a peer that never acknowledges, to bound memory use'
   t.equal(frameHeaderBytes, writeHeader({ sender: 1, receiver: 1, acknowledged: 0, first: 0 }).length)
 })
 
-t.test('keeps buffered messages if frames are reordered, but not if the remote peer has forgotten this one', (t) => {
+t.test('buffered messages survive reordered frames, but are dropped if the other peer has forgotten this one', (t) => {
   const { peer } = setup()
   const [start, second] = [
     splitIntoParts(encodeMessage([HubMessageKind.servers, []]), 'start'),

@@ -15,7 +15,7 @@ async function setUp(peers: number, serverOptions = {}, options = {}) {
 }
 
 for (const options of [{}, { grace: 1_000 }]) {
-  t.test(`stop(${JSON.stringify(options)}) counts every packet that it doesn't deliver`, async (t) => {
+  t.test(`peer.stop(${JSON.stringify(options)}) logs the exact number of packets that it didn't deliver`, async (t) => {
     const lines: string[] = []
     const logger = { info() {}, warn: (line: string) => lines.push(line), error() {} }
     const { sim, peer, io, others } = await setUp(2, {}, { logger })
@@ -41,7 +41,7 @@ const harmless: Record<string, [peers: number, act: (setup: Awaited<ReturnType<t
 }
 
 for (const [name, [peers, act]] of Object.entries(harmless)) {
-  t.test(`a shutdown doesn't warn if ${name}`, async (t) => {
+  t.test(`a shutdown doesn't warn about lost packets if ${name}`, async (t) => {
     const setup = await setUp(peers)
     const warnings = await captureWarnings(() => Promise.all([setup.peer.stop(), act(setup), setup.sim.run(5_000)]))
     t.strictSame(aboutPackets(warnings), [])
@@ -56,7 +56,7 @@ t.test("a shutdown doesn't warn about a packet for one of the server's own clien
 })
 
 for (const emits of [false, true]) {
-  t.test(`warns about an unreachable server only if it missed a packet (emits: ${emits})`, async (t) => {
+  t.test(`a shutdown warns about an unreachable server only if it missed a packet (emitted: ${emits})`, async (t) => {
     const { sim, peer, io, others } = await setUp(2, { connectionStateRecovery: {} })
     others[0].of('/chat')
     await sim.run(1_000)
@@ -69,7 +69,7 @@ for (const emits of [false, true]) {
   })
 }
 
-t.test("packets emitted after a shutdown don't delay another stop()", async (t) => {
+t.test("packets emitted after the peer has stopped don't delay a second stop()", async (t) => {
   const { sim, peer, io } = await setUp(2)
   await Promise.all([peer.stop(), sim.run(1_000)])
   io.emit('price')

@@ -6,7 +6,7 @@ import t from 'tap'
 import { deferred } from '../../lib/common/async/wait.js'
 import { corkDuring } from '../../lib/store-adapters/cork-response.js'
 
-t.test('a streamed response that ends during a save arrives intact', async (t) => {
+t.test('a response that ends while its session is being saved arrives intact', async (t) => {
   const save = deferred()
   const server = createServer((_, response) => {
     void corkDuring(response, save.promise)
@@ -19,7 +19,7 @@ t.test('a streamed response that ends during a save arrives intact', async (t) =
   save.resolve()
 })
 
-t.test('overlapping saves hold back the headers, but not a response that is already streaming', async (t) => {
+t.test('a response stays corked until all session saves finish, unless its headers were already sent', async (t) => {
   for (const headersSent of [false, true]) {
     const response = { writableEnded: false, headersSent, socket: new PassThrough() }
     const second = deferred()
@@ -32,7 +32,7 @@ t.test('overlapping saves hold back the headers, but not a response that is alre
   }
 })
 
-t.test('a save corks only its own HTTP/2 stream, not the whole connection', async (t) => {
+t.test("saving a session corks only the response's HTTP/2 stream, not the whole connection", async (t) => {
   const response = { writableEnded: false, socket: new PassThrough(), stream: new PassThrough() }
   const held = corkDuring(response, Promise.resolve())
   t.same([response.socket.writableCorked, response.stream.writableCorked], [0, 1])

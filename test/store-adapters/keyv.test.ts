@@ -29,7 +29,7 @@ t.test('keyvStore() rejects an argument that is not a store', async (t) => {
   }
 })
 
-t.test('an oversized set() deletes the old value, but not one that is set afterwards', async (t) => {
+t.test('an oversized set() rejects and deletes the old value, without affecting a later set()', async (t) => {
   await using queue = await openQueue('memory:')
   const adapter = keyvStore(queue.store('s'))
   const refused = () => t.rejects(adapter.set('k', 'ü'.repeat(600_000)), { code: 'ERR_TOO_LARGE' })

@@ -51,7 +51,7 @@ t.test('a session expires with its cookie, and touch() does not overwrite its da
   t.equal(await get('id'), null)
 })
 
-t.test('a slow request does not shorten a lifetime that another one has extended', async (t) => {
+t.test("a slow request does not undo another request's extension of the session lifetime", async (t) => {
   const { store, get, set, touch, leftMs } = await setUp(t)
   const load = async () => store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
   await set('id', dataOf('anna', new Date(Date.now() + 60_000)))
@@ -97,7 +97,7 @@ for (const [maxAge, skippedMs] of [
   [100_000, 1_000],
   [86_400_000, 60_000],
 ] as const) {
-  t.test(`with a maxAge of ${maxAge}, touch() skips the write for ${skippedMs} ms`, async (t) => {
+  t.test(`with a maxAge of ${maxAge}, touch() does not write within ${skippedMs} ms of the last write`, async (t) => {
     const { clock, load, touch, set, costOf, leftMs } = await loggedIn(t, maxAge)
     const request = async () => touch('id', await load())
     clock.tick(skippedMs - 1)
@@ -113,7 +113,7 @@ for (const [maxAge, skippedMs] of [
   })
 }
 
-t.test('a request saves its session without a second read, and the later of two saves wins', async (t) => {
+t.test('saving a loaded session needs no additional read, and the last save wins', async (t) => {
   const { load, get, set, costOf } = await loggedIn(t, 100_000)
   const [first, second] = [await load(), await load()]
   t.same(await costOf(() => set('id', Object.assign(first, { user: 'anna' }))), [0, 1])
@@ -134,7 +134,7 @@ t.test('touch() always stores an earlier expiry or a changed cookie, however sma
   t.equal(await leftMs('id'), 5_000)
 })
 
-t.test('a shortened lifetime is not undone by concurrent touch() calls', async (t) => {
+t.test('concurrent touch() calls do not undo a shortened session lifetime', async (t) => {
   const { clock, load, touch, leftMs } = await loggedIn(t, 100_000)
   clock.tick(5_000)
   const [before, shortening, after] = [await load(), await load(), await load()]
@@ -151,7 +151,7 @@ t.test('touch() waits for an in-flight save', async (t) => {
   t.match(await queue.engine.stores?.get('s', 'id'), { revision: 2 })
 })
 
-t.test('a missing or invalid id reads as no session, and cannot be saved', async (t) => {
+t.test('get() returns null for a missing or invalid session id, and set() rejects it', async (t) => {
   const { get, set, touch, destroy } = await setUp(t)
   for (const id of [undefined, null, false, '', 5, '\ud800', 'x'.repeat(513)] as string[]) {
     t.strictSame([await get(id), await touch(id, dataOf('anna')), await destroy(id)], [null, undefined, undefined])

@@ -45,7 +45,7 @@ t.test('a joining peer can call a worker from its peer:start listener', async (t
   t.strictSame(outcomes, ['a'])
 })
 
-t.test('service advertisements are hidden from user keys and events', async (t) => {
+t.test("service advertisements do not appear in the application's keys or trigger its key events", async (t) => {
   const crew = await Crew.of(2)
   const noticed: unknown[] = []
   crew.peer(0).know('**', (_peer, _value, key) => void noticed.push(key))
@@ -62,7 +62,7 @@ t.test('service advertisements are hidden from user keys and events', async (t) 
   t.strictSame(noticed, [])
 })
 
-t.test('user keys do not collide with the internal keys of service advertisements', async (t) => {
+t.test('application keys do not collide with the internal keys that advertise services', async (t) => {
   const crew = await Crew.of(2)
   const heard: unknown[] = []
   crew.peer(0).on('set', (_, key) => void heard.push(key))
@@ -112,7 +112,7 @@ t.test('a call fails immediately with ERR_NO_WORKER if no worker matches', async
   t.strictSame([nothing.results.size, nothing.complete], [0, true])
 })
 
-t.test('a handler error keeps its name, message, code and data, and its stack if stacks is enabled', async (t) => {
+t.test("the caller receives a handler error's details, and its stack only with the stacks option", async (t) => {
   const crew = await Crew.of(3, { stacks: false })
   const thrown = Object.assign(new RangeError('no such day'), { code: 'E_DAY', data: { day: 32 } })
   for (const index of [1, 2])
@@ -249,7 +249,7 @@ t.test('a queued call never runs if it is aborted or times out', async (t) => {
   t.strictSame(ran, [1, 3])
 })
 
-t.test("a busy worker's calls go to another worker, or fail with ERR_BUSY and retryAfterMs", async (t) => {
+t.test('a call rejected by a busy worker goes to another, or fails with ERR_BUSY if there is none', async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve(
     'one',
@@ -359,7 +359,7 @@ class ForgottenTransport extends MemoryTransport {
   }
 }
 
-t.test('replacing a dead connection promptly fails or retries the first calls sent over it', async (t) => {
+t.test('calls sent over a dead connection fail or are retried as soon as a new connection replaces it', async (t) => {
   const world = new World()
   const transport = new ForgottenTransport(world)
   const b = world.peer().start()
@@ -380,7 +380,7 @@ t.test('replacing a dead connection promptly fails or retries the first calls se
   await world.stop()
 })
 
-t.test('when a caller crashes, its requests are canceled by default but its pushes finish', async (t) => {
+t.test('when a caller crashes, the worker cancels its requests by default but finishes its pushed calls', async (t) => {
   const crew = await Crew.of(2)
   const seen: string[] = []
   const serve = (name: string, onCallerLost?: 'finish'): void => {
@@ -464,7 +464,7 @@ t.test('a withdrawn service finishes accepted calls while new calls go to other 
   t.match(await crew.error(crew.work(0).request('job')), { code: 'ERR_NO_WORKER' })
 })
 
-t.test('a withdrawn service aborts calls that outlast the grace period', async (t) => {
+t.test('withdrawing a service fails any calls that are unfinished when the grace period expires', async (t) => {
   const crew = await Crew.of(2)
   const withdraw = crew.work(1).serve('stuck', () => new Promise(() => undefined), { concurrency: 1 })
   await crew.sim.run(100)
@@ -478,7 +478,7 @@ t.test('a withdrawn service aborts calls that outlast the grace period', async (
   t.match(waiting && (await crew.settles(waiting)).error, { code: 'ERR_DRAINING', maybeExecuted: false })
 })
 
-t.test('queued calls fail with ERR_DRAINING even if the shutdown broadcast arrives first', async (t) => {
+t.test('calls queued on a stopping worker fail with ERR_DRAINING, even if its departure is seen first', async (t) => {
   const codes: unknown[] = []
   for (let seed = 1; seed <= 10; seed++) {
     const world = new World(seed, 6)
@@ -496,7 +496,7 @@ t.test('queued calls fail with ERR_DRAINING even if the shutdown broadcast arriv
   t.strictSame(codes, Array(30).fill('ERR_DRAINING'), 'none of them was begun')
 })
 
-t.test('stopping a dispatcher or its peer settles all calls', async (t) => {
+t.test('stopping a dispatcher or its peer rejects all pending calls', async (t) => {
   const crew = await Crew.of(3)
   crew.work(1).serve('stuck', () => new Promise(() => undefined))
   await crew.sim.run(100)
@@ -553,7 +553,7 @@ t.test('a call fails promptly with ERR_NO_WORKER if its worker has just stopped 
   await crew.value(again.stop())
 })
 
-t.test('advertises changes to a status that is an object', async (t) => {
+t.test("callers see changes to a worker's status when the status is an object", async (t) => {
   const crew = await Crew.of(2)
   let cpu = 1
   crew.work(1).serve('a', () => 1)
@@ -565,7 +565,7 @@ t.test('advertises changes to a status that is an object', async (t) => {
   t.strictSame(crew.work(0).workers('a')[0]?.load, { cpu: 2 })
 })
 
-t.test("a call made after its handler has returned does not inherit the handler's deadline", async (t) => {
+t.test("a call made by a handler's timer after the handler returns does not inherit its deadline", async (t) => {
   const crew = await Crew.of(2)
   const [one, two] = [crew.work(0), crew.work(1)]
   const late: unknown[] = []
@@ -608,7 +608,7 @@ t.test('a call with the probe option goes to the least busy of the probed worker
   t.ok(held.every(({ isSettled }) => isSettled))
 })
 
-t.test('probing is skipped for a single worker, and does not hang on stalled or crashed workers', async (t) => {
+t.test('the probe option is skipped for a single worker, and does not hang on stalled or dead workers', async (t) => {
   const crew = await Crew.of(4)
   crew.work(1).serve('a', () => 1)
   await crew.sim.run(100)
@@ -672,7 +672,7 @@ t.test('a service can be added before the peer starts', async (t) => {
   t.equal(await crew.value(crew.work(0).request('early')), 1)
 })
 
-t.test('waitFor resolves once enough workers are known, or fails after its timeout', async (t) => {
+t.test('waitFor() resolves once enough workers are known, or rejects after its timeout', async (t) => {
   const crew = await Crew.of(3)
   const two = crew.watch(crew.work(0).waitFor('x', { count: 2 }))
   t.equal((await crew.error(crew.work(0).waitFor('y', { timeout: 100 }))).code, 'ERR_TIMEOUT')
@@ -683,7 +683,7 @@ t.test('waitFor resolves once enough workers are known, or fails after its timeo
   t.equal((await crew.error(crew.work(0).waitFor('y', { signal: AbortSignal.abort() }))).code, 'ERR_ABORTED')
 })
 
-t.test('a stream yields all values in order, and the returned value last', async (t) => {
+t.test("a stream yields all values in order, followed by the handler's return value", async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('count', async function* (n: number) {
     for (let i = 0; i < n; i++) yield i
@@ -776,7 +776,7 @@ t.test('a failed stream yields the values already received, then throws', async 
   t.ok(seen.length >= 4 && seen.every((value, i) => value === i), 'the call is not retried after the first value')
 })
 
-t.test('gather yields results and errors as they arrive, and reports timed-out peers as missing', async (t) => {
+t.test('gather() yields results and errors as they arrive, and reports timed-out workers as missing', async (t) => {
   const crew = await Crew.of(5)
   crew.work(1).serve('ask', () => 'one')
   crew.work(2).serve('ask', async () => {
@@ -813,7 +813,7 @@ t.test('gather yields results and errors as they arrive, and reports timed-out p
   t.equal(complete, false)
 })
 
-t.test('gather cancels the other calls once it has enough results', async (t) => {
+t.test('gather() cancels the remaining calls once it has enough results', async (t) => {
   const crew = await Crew.of(4)
   const aborted: number[] = []
   for (const index of [1, 2, 3]) {
@@ -908,7 +908,7 @@ t.test('temporarily avoids a worker that keeps failing if another worker is avai
   t.equal(failures, 10, 'the worker is tried again')
 })
 
-t.test('a handler can deny a call', async (t) => {
+t.test('a call fails with ERR_DENIED if its handler throws an error with that code', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('secret', () => {
     throw new TelepathineError('ERR_DENIED', 'not for you')
@@ -1052,7 +1052,7 @@ class StallingTransport extends SocketTransport {
   }
 }
 
-t.test("a worker's shutdown waits for a stalled caller, whose call then goes to another worker", async (t) => {
+t.test("a worker's shutdown waits for a stalled caller, so that its call is rerouted to another worker", async (t) => {
   const transport = new StallingTransport()
   const a = await new Telepathine(0, [], { transport }).start().ready()
   const b = await new Telepathine(0, [a.name]).start().ready()
@@ -1071,7 +1071,7 @@ t.test("a worker's shutdown waits for a stalled caller, whose call then goes to 
   await stopped
 })
 
-t.test("error messages include the peer's name even if it was never started", async (t) => {
+t.test("error messages include the peer's name even if the peer was never started", async (t) => {
   const work = new Dispatcher(new Telepathine(4711))
   await t.rejects(work.request('price'), { code: 'ERR_STOPPED', message: /^127\.0\.0\.1:4711 is not running/ })
   await t.rejects(work.enqueue('mail'), { code: 'ERR_OPTION', message: /^127\.0\.0\.1:4711 has no queue/ })

@@ -9,7 +9,7 @@ async function start(t: Test, options: TelepathineOptions = {}): Promise<PeerPor
   return getPeerPort(peer)
 }
 
-t.test('a loopback name reaches a member only if it listens there in the same network namespace', async (t) => {
+t.test("detects when connecting to a peer's loopback address might reach a different socket", async (t) => {
   const [own, neighbour] = [await start(t), await start(t)]
   const elsewhere = await start(t, { address: '127.0.0.2', bind: '127.0.0.1' })
   t.equal(listenerId(neighbour), listenerId(own))

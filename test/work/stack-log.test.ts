@@ -17,7 +17,7 @@ function faultyStep(): never {
   throw new RangeError('two\nlines\u001b[2J', { cause: new TypeError('inner') })
 }
 
-t.test('logs the stack of a failed call, push or job on one line, and exposes it nowhere else', async (t) => {
+t.test('logs the stack trace of a failed request, push or job on one line, and exposes it nowhere else', async (t) => {
   const { lines, logger } = recording()
   const { peer, work } = await queued(t, { logger })
   work.serve('mail', faultyStep, { durable: true })
@@ -31,7 +31,7 @@ t.test('logs the stack of a failed call, push or job on one line, and exposes it
   t.notMatch(inspect([errors, getPeerPort(peer).problems.active], { depth: 9 }), 'faultyStep')
 })
 
-t.test('logs the stack when an entity method throws', async (t) => {
+t.test('logs the stack trace when an entity method throws', async (t) => {
   const { lines, logger } = recording()
   const { work } = await queued(t, { logger })
   const rooms = new Entities(work, defineEntity('room', { methods: { faultyStep } }))
@@ -39,7 +39,7 @@ t.test('logs the stack when an entity method throws', async (t) => {
   t.match(lines, [/call of "room": RangeError.*faultyStep/])
 })
 
-t.test('limits the stacks logged per minute for each stack, for each name and in total', async (t) => {
+t.test('rate-limits logged stack traces per distinct trace, per service name and in total', async (t) => {
   const { lines, logger } = recording()
   const sim = new Simulation({ peers: 1, options: { logger } })
   const linesOf = (nameOf: (n: number) => string, frameOf: (n: number) => number): number => {

@@ -6,7 +6,7 @@ import { queuedCrew } from './fixtures/simulated.js'
 
 const slots = { running: 2, waiting: 1 }
 
-t.test('rates and durations cover the time since the previous take()', async (t) => {
+t.test('take() reports the call rates and durations since the previous take()', async (t) => {
   const window = new StatsWindow()
   t.ok(window.isEmpty)
   for (let ms = 1; ms <= 100; ms++) window.recordFinished(ms, ms > 90)
@@ -20,13 +20,13 @@ t.test('rates and durations cover the time since the previous take()', async (t)
   t.match(window.take(1_000, slots), { calls: 0, p50: undefined, p99: undefined })
 })
 
-t.test('counts durations outside the histogram range', async (t) => {
+t.test('calls are counted even if their durations are outside the histogram range', async (t) => {
   const window = new StatsWindow()
   for (const ms of [0, 0.001, 1e12]) window.recordFinished(ms, false)
   t.match(window.take(1_000, slots), { calls: 3, p50: 0.05, p99: Number })
 })
 
-t.test('advertised statistics survive a round trip and are limited in size', async (t) => {
+t.test('advertised statistics survive encoding and decoding, and are limited in size', async (t) => {
   const stats: ServiceStats = { running: 1, waiting: 2, calls: 3, errors: 4, refused: 5, p50: 6, p99: undefined }
   t.strictSame(statsFromAdvert(statsToAdvert(new Map([['sum', stats]]))), new Map([['sum', stats]]))
   const many = new Map(Array.from({ length: 100 }, (_, i) => [`${i}${'x'.repeat(500)}`, stats]))

@@ -65,7 +65,7 @@ function said<N extends keyof DiagnosticMessages>(t: Test, name: N): DiagnosticM
   return seen
 }
 
-t.test('a call and its handler each publish tracing channel events that share one message object', async (t) => {
+t.test("the caller and the worker each publish a call's tracing channel events with one shared message", async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('double', async (n: number) => {
     if (n < 0) throw new RangeError('too small')
@@ -122,7 +122,7 @@ t.test('a call that fails before it is sent publishes an error event', async (t)
   t.equal(calls.filter(([event]) => event === 'end').length, 2)
 })
 
-t.test('a store bound to the start channel is available throughout a handler, including a generator', async (t) => {
+t.test('an AsyncLocalStorage bound to the start channel is available throughout a handler or generator', async (t) => {
   const crew = await Crew.of(2)
   const storage = new AsyncLocalStorage<string>()
   const { start } = tracingChannel<unknown, ServeMessage>('telepathine:serve')
@@ -170,7 +170,7 @@ t.test('publishes call attempts and rejections on diagnostics channels', async (
   t.ok(attempts.some(({ attempt }) => attempt === 2))
 })
 
-t.test('a valid trace context from a subscriber is sent with the call', async (t) => {
+t.test('a trace context set by a tracing channel subscriber is sent with the call if it is valid', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('echo', (value: unknown) => value)
   await crew.sim.run(100)
@@ -235,7 +235,7 @@ t.test("the span of a handler is a child of the caller's span", async (t) => {
   t.equal(chain[2]?.parentSpanContext?.isRemote, true)
 })
 
-t.test('creates spans for pushes, streams and failed calls, and propagates the trace state', async (t) => {
+t.test('creates spans for pushed calls, streams and failed calls, and propagates the trace state', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('log', () => 1)
   crew.work(1).serve('fail', () => {
@@ -319,7 +319,7 @@ t.test('closing a stream early marks no span as failed, unless the handler throw
   }
 })
 
-t.test('a call canceled by gather is not a span error, but a call aborted by its signal is', async (t) => {
+t.test("a call's span is marked as failed if its signal aborts it, but not if gather() cancels it", async (t) => {
   const crew = await Crew.of(3)
   for (const worker of [1, 2]) crew.work(worker).serve('vote', () => crew.sleep(worker, worker * 100))
   await crew.sim.run(100)
@@ -496,7 +496,7 @@ t.test('entity calls have client and server spans, including nested and queued c
   ])
 })
 
-t.test('the spans of an entity method that never returns end with an error', async (t) => {
+t.test('if an entity method never returns, its client and server spans end with an error', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const finished = collected(t)
   await cluster.failure(cluster.at(0).get('a', { timeout: 500 }).hang())

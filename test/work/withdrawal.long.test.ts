@@ -34,7 +34,7 @@ for (const [timers, install] of Object.entries({ fake, 'wrapped fake': `${fake};
     ${install}
     console.log(await Promise.race([${stop}.then(() => 'ended'), nextTurn]))`
 
-  t.test(`an unused worker in a two-peer cluster stops immediately with ${timers} timers`, async (t) => {
+  t.test(`with ${timers} timers, a worker that was never called stops immediately in a two-peer cluster`, async (t) => {
     t.equal(await firstLineOf(t, endsAtOnce('work.stop()')), 'ended')
   })
 
@@ -44,14 +44,14 @@ for (const [timers, install] of Object.entries({ fake, 'wrapped fake': `${fake};
   })
 }
 
-t.test("with a wrapped setTimeout, an unused worker's stop() waits until callers have been notified", async (t) => {
+t.test('with a wrapped setTimeout, stop() waits to notify callers even if the worker was never called', async (t) => {
   const steps = `${wrap}
     await work.stop()
     console.log(caller.workers('slow').length)`
   t.equal(await firstLineOf(t, steps), '0')
 })
 
-t.test('with a wrapped setTimeout, a withdrawal waits until the caller has the response', async (t) => {
+t.test('with a wrapped setTimeout, withdrawing a service waits until the caller has its response', async (t) => {
   const steps = `${wrap}
     let answer = 'none'
     caller.request('slow').then((result) => (answer = result))

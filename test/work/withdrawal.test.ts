@@ -46,7 +46,7 @@ t.test('a stalled caller does not delay a withdrawal beyond its grace period', a
   t.strictSame([Math.round(await tookMs), await answer], [500, 'done'])
 })
 
-t.test("a new caller's calls to a worker that is shutting down go to another worker", async (t) => {
+t.test('calls from a first-time caller are rerouted if their worker is shutting down', async (t) => {
   const { sim, peer, work, others } = await setUp(3)
   for (const each of [work, others[0]]) each.serve('add', (n: number) => n + 1)
   await sim.run(1_000)
@@ -58,7 +58,7 @@ t.test("a new caller's calls to a worker that is shutting down go to another wor
   t.strictSame(await sums, [2, 3, 4, 5])
 })
 
-t.test('an unused worker with no other peers stops without waiting for a timer', async (t) => {
+t.test('a worker that is alone in its cluster and was never called stops without waiting for a timer', async (t) => {
   const { sim, work } = await setUp(1)
   work.serve('echo', String)
   const beganAt = sim.now()
@@ -91,7 +91,7 @@ const stopsAfterWithdrawal: Record<string, Stop> = {
   },
 }
 
-t.test('a withdrawal delays neither work.stop() nor a much later graceful shutdown', async (t) => {
+t.test('withdrawing a service delays neither work.stop() nor a much later graceful shutdown', async (t) => {
   const durations: number[] = []
   for (const withdraws of [true, false]) {
     const { sim, peer, work } = await setUp(2)
@@ -107,7 +107,7 @@ t.test('a withdrawal delays neither work.stop() nor a much later graceful shutdo
 })
 
 for (const [name, stop] of Object.entries(stopsAfterWithdrawal)) {
-  t.test(`${name} right after a withdrawal loses no calls`, async (t) => {
+  t.test(`no calls are lost when a withdrawal is immediately followed by ${name}`, async (t) => {
     const cluster = await setUp(3)
     const { sim, work, others } = cluster
     const [withdraw] = [work, others[0]].map((each) => each.serve('price', () => 'ok'))
@@ -169,7 +169,7 @@ for (const [name, stop] of Object.entries(explicitStops)) {
   })
 }
 
-t.test('a frozen caller delays shutdown only briefly with the default grace or a small response', async (t) => {
+t.test('a frozen caller delays shutdown only briefly if grace is not set or the response is small', async (t) => {
   for (const { tookMs } of [
     await stopDuringCalls(({ work }) => work.stop(), freeze, 5),
     await stopDuringCalls(({ withdraw }) => withdraw(), freeze, 5),

@@ -86,7 +86,7 @@ t.test('falls back to the local app after a failed deploy and a restart', async 
   t.equal(await answerOf(await successor(t, a)), 'own')
 })
 
-t.test('a worker keeps its version when another worker in its directory gets a newer one', async (t) => {
+t.test('a worker keeps its version when a newer version is deployed for another worker of the same app', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   await settled([a], 'zoo/other', await order(t, a, 2, good('2'), 'zoo/other'), isRunning)
@@ -110,7 +110,7 @@ t.test('a rollback skips failed versions, even when it is sent to a peer that ju
   t.strictSame([await answerOf(a), await answerOf(b)], ['1', '1'])
 })
 
-t.test('a peer that just joined assigns the next version number, counting versions that never ran', async (t) => {
+t.test('a deploy via a newly joined peer gets the next version number, even if the last one never ran', async (t) => {
   const a = await hosted(t, trusting)
   const source = await tempFolder(t)
   await writeFiles(source, { 'w.js': good('old') })
@@ -121,7 +121,7 @@ t.test('a peer that just joined assigns the next version number, counting versio
   t.match(await deploy(t, b, good('new')), /as version 20260102\n[^]*runs on 2 of 2 peers/)
 })
 
-t.test('a deploy with --peers 1 runs on the chosen peer, and survives losing it and the receiver', async (t) => {
+t.test('an app deployed with --peers 1 fails over if its peer and the peer that got the upload stop', async (t) => {
   const a = await hosted(t, trusting)
   const all = [a, await joining(t, a), await joining(t, a)]
   const ranked = rankPeers(
@@ -136,7 +136,7 @@ t.test('a deploy with --peers 1 runs on the chosen peer, and survives losing it 
   t.equal(await answerOf(spare), '1')
 })
 
-t.test('reports a failure and runs the previous version if no live peer has the requested one', async (t) => {
+t.test('if no live peer has the requested version, a joining host runs the previous version', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   const b = await hosted(t, trusting, [a.peer.name])
@@ -178,7 +178,7 @@ t.test('starting an app again picks up its changed files', async (t) => {
   t.equal(await answerOf(a), 'new')
 })
 
-t.test('omits the status of a stopped host even though its peer is still running', async (t) => {
+t.test("an app's status omits a stopped host, even though that host's peer is still running", async (t) => {
   const a = await hosted(t)
   const b = await joining(t, a, {})
   for (const { folder } of [a, b]) await writeFiles(folder, { 'apps/zoo/w.js': good('own') })
@@ -188,7 +188,7 @@ t.test('omits the status of a stopped host even though its peer is still running
   await t.resolves(until(() => a.host.app(app)?.peers[b.peer.name] === undefined))
 })
 
-t.test('retries publishing the desired state and status if the peer rejects the writes', async (t) => {
+t.test("a host retries publishing an app's desired state and status after peer.set() throws", async (t) => {
   const a = await hosted(t)
   const b = await joining(t, a, {})
   await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
@@ -236,7 +236,7 @@ for (const { version, commit } of mixedClusterReleases) {
 }
 
 for (const [name, folder] of Object.entries({ dist: 'dist', src: 'dist/src' })) {
-  t.test(`a deploy warns about the build directory ${folder}, and a failed trial suggests --no-trial`, async (t) => {
+  t.test(`the start command warns about the build directory ${folder}, and suggests --no-trial`, async (t) => {
     const [{ peer }, cwd] = [await hosted(t, trusting), await tempFolder(t)]
     await writeFiles(cwd, { key: keys.privateKey, [`${folder}/index.js`]: broken('no region') })
     const args = [main, 'start', peer.name, `${folder}/index.js`, '--sign', 'key']

@@ -53,7 +53,7 @@ async function stocked(
 
 const never = new AbortController().signal
 
-long('an archive reaches eight peers although the first one sends only two copies', async (t) => {
+long('an archive spreads to all eight peers, although no peer uploads more than two copies', async (t) => {
   // A peer pauses its uploads for this cooldown after sending two copies. It is long enough that it never expires
   // during the test, even on a busy machine.
   const restMs = 600_000
@@ -78,7 +78,7 @@ long('an archive reaches eight peers although the first one sends only two copie
   for (const each of others) t.ok(each.supply.sentBytes <= 2 * archive.length)
 })
 
-t.test("a peer that joins late receives the archive after the source's cooldown", async (t) => {
+t.test("peers that join later can download an archive once its uploader's cooldown has expired", async (t) => {
   const { first, kept } = await stocked(t, 1_000)
   first.supply.open()
   for (let n = 0; n < 5; n++) {
@@ -88,7 +88,7 @@ t.test("a peer that joins late receives the archive after the source's cooldown"
   }
 })
 
-t.test("an interrupted download doesn't count toward the source's copy limit", async (t) => {
+t.test("an interrupted download doesn't count toward the uploader's limit of two copies", async (t) => {
   const { first, kept } = await stocked(t, 5 << 20, 1e9)
   first.supply.open()
   const other = await depot(t, [first.name])
@@ -101,7 +101,7 @@ t.test("an interrupted download doesn't count toward the source's copy limit", a
   t.equal((await other.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
 })
 
-t.test('skips peers that send corrupt or incomplete data', async (t) => {
+t.test('a download skips peers that send corrupt or incomplete data', async (t) => {
   const { first, kept, archive } = await stocked(t, 1 << 20)
   first.supply.open()
   const liars = [await depot(t, [first.name]), await depot(t, [first.name]), await depot(t, [first.name])] as const
@@ -145,7 +145,7 @@ t.test('rejects a manifest without a trusted signature', async (t) => {
   await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
 })
 
-t.test('stops waiting for a peer that has the archive when the signal aborts', async (t) => {
+t.test('get() stops waiting for a peer to download from when its signal is aborted', async (t) => {
   const { work, store } = await depot(t)
   const other = new AbortController()
   const get = new AppDistributor(work, store, clock).get('0'.repeat(64), () => [], other.signal)

@@ -204,7 +204,7 @@ t.test('packs and unpacks files with unusual names', { skip: process.platform !=
 })
 
 for (const { version, commit } of mixedClusterReleases) {
-  long(`release ${version} unpacks every portable file name`, async (t) => {
+  long(`release ${version} can unpack an archive with unusual but portable file names`, async (t) => {
     const before = await releasedModule<{ unpack: typeof unpack }>(commit, 'apps', 'unpack.js')
     const folder = await tempFolder(t)
     await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))

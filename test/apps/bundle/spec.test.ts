@@ -5,14 +5,14 @@ import { checkAppName, findApp } from '../../../lib/apps/bundle/spec.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { writeFiles } from '../fixtures/hosts.js'
 
-t.test('accepts only app names that consist of a directory and a worker', async (t) => {
+t.test('accepts only app names of the form directory/worker', async (t) => {
   for (const name of ['wordcount/counter', 'a-b/c_d.e', 'A1/2']) t.equal(checkAppName(name), name)
   for (const name of ['', 'a', 'a/b/c', '../b', 'a/..', '.a/b', 'a/.b', 'a/b c', '/a', 'a/', 'a\\\\b/c', 7]) {
     t.throws(() => checkAppName(name), { code: 'ERR_KEY' }, String(name))
   }
 })
 
-t.test('resolves a worker whose name has no file extension', async (t) => {
+t.test("finds a worker's file even if the app name omits the extension", async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'a.js': '', 'b.mjs': '', 'c.cjs': '', 'd/index.js': '', a: '' })
   const file = async (name: string) => relative(await realpath(folder), (await findApp(`x/${name}`, folder)).file)

@@ -77,7 +77,7 @@ t.test('removes the files of a killed host after a day', async (t) => {
   t.strictSame(held(), [false, false])
 })
 
-t.test('removes the files of a host that called process.exit() on the next start', async (t) => {
+t.test('if a host calls process.exit(), the next host to start removes its files', async (t) => {
   const store = await tempFolder(t)
   const { held, exit } = await hostIn(t, store, sources.ours)
   await exit()
@@ -110,7 +110,7 @@ for (const name of ['short', 'long'.repeat(40)]) {
   })
 }
 
-t.test('an idle host keeps its files when a current or 1.5.0 host starts days later', async (t) => {
+t.test('an idle host keeps its files when a host of this release or of 1.5.0 starts days later', async (t) => {
   const released = await releasedModule<{ Store: typeof VersionStore }>(withSockets, 'apps', 'store.js')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const folder = await tempFolder(t)
@@ -132,7 +132,7 @@ t.test('an idle host keeps its files when a current or 1.5.0 host starts days la
   await store.close()
 })
 
-t.test('a 1.4.0 host and a current host can each start while the other is storing a deploy', async (t) => {
+t.test("a 1.4.0 host and a current host can share a store, even if one starts during the other's deploy", async (t) => {
   const { commit } = releases.find(({ version }) => version === '1.4.0')!
   const released = await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)

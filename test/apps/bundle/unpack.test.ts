@@ -69,23 +69,19 @@ t.test('rejects an archive whose size or file count differs from the manifest', 
   }
 })
 
-t.test(
-  'leaves no file open when it rejects an archive partway through a file',
-  { skip: !existsSync('/proc/self/fd') },
-  async (t) => {
-    const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
-    const { archive, manifest, to } = await archiveOf(t, tar, 2)
-    await t.rejects(unpack(archive, to, { ...manifest, unpackedBytes: 1 << 19 }), { code: 'ERR_DENIED' })
-    const targets = await Promise.all(
-      (await readdir('/proc/self/fd')).map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')),
-    )
-    const real = join(await realpath(dirname(to)), basename(to))
-    t.strictSame(
-      targets.filter((target) => target.startsWith(real)),
-      [],
-    )
-  },
-)
+t.test('leaves no file open when it rejects an archive midway', { skip: !existsSync('/proc/self/fd') }, async (t) => {
+  const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
+  const { archive, manifest, to } = await archiveOf(t, tar, 2)
+  await t.rejects(unpack(archive, to, { ...manifest, unpackedBytes: 1 << 19 }), { code: 'ERR_DENIED' })
+  const targets = await Promise.all(
+    (await readdir('/proc/self/fd')).map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')),
+  )
+  const real = join(await realpath(dirname(to)), basename(to))
+  t.strictSame(
+    targets.filter((target) => target.startsWith(real)),
+    [],
+  )
+})
 
 t.test('rejects an archive that is double-compressed, truncated or not a tar file', async (t) => {
   const tar = tarOf([good])

@@ -166,7 +166,7 @@ t.test('opens a copy of a store that is in use', async (t) => {
   t.strictSame((await storeIn(copy)).all, [kept])
 })
 
-t.test('a host that was presumed dead renews its version claims until it closes', async (t) => {
+t.test('a host that was presumed dead recreates its claim files, and removes them when it closes', async (t) => {
   const [folder, deployed] = [await tempFolder(t), await app(t, 1)]
   const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
   t.teardown(() => clock.restore())

@@ -106,7 +106,7 @@ for (const [name, carrier] of Object.entries(carriers)) {
   })
 }
 
-t.test('matches socket data to the task that opened the socket once other writers have responded', async (t) => {
+t.test('a task that opened a socket can respond with data that another task wrote to the socket', async (t) => {
   const { ask } = await running(
     t,
     `const net = require('net')
@@ -127,7 +127,7 @@ for (const [leftover, code, limitMs] of [
   ['a timer beyond its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
   ['a promise that never settles', 'new Promise(() => {})', 500],
 ] as const) {
-  t.test(`with concurrency 1, a queue can respond to a task that left behind ${leftover}`, async (t) => {
+  t.test(`with concurrency 1, a queued task gets its response even if it leaves ${leftover}`, async (t) => {
     const { ask } = await running(
       t,
       `const queue = []
@@ -139,7 +139,7 @@ for (const [leftover, code, limitMs] of [
   })
 }
 
-t.test('with concurrency 1, an unrelated message during a slow first task is broadcast', async (t) => {
+t.test("with concurrency 1, an unrelated message isn't mistaken for the response to a slow first task", async (t) => {
   const { ask, news } = await running(
     t,
     `let isBegun = false
@@ -153,7 +153,7 @@ t.test('with concurrency 1, an unrelated message during a slow first task is bro
   t.strictSame([await ask('a', { deadline: Date.now() + 600_000 }), news], ['a', ['status']])
 })
 
-t.test('a for await message loop works with concurrency 1, and fails concurrent tasks with a hint', async (t) => {
+t.test('an app that reads messages with for await needs concurrency 1, or its tasks fail with a hint', async (t) => {
   const program = `import { on } from 'node:events'
     for await (const [id] of on(process, 'message')) process.send(await id)`
   const serial = await running(t, program, { concurrency: 1 }, 'w.mjs')
@@ -184,7 +184,7 @@ t.test("with concurrency 1, a thread's late response isn't delivered to the next
   t.equal(await ask({ id: 'c', ms: 100 }), 'c')
 })
 
-t.test('matches responses from independent async operations, despite broadcasts and an ignored task', async (t) => {
+t.test('concurrent tasks get their own responses through timers, file I/O, HTTP requests and threads', async (t) => {
   const { ask, news } = await running(
     t,
     `const { Worker } = require('worker_threads')
@@ -232,7 +232,7 @@ t.test('matches responses from independent async operations, despite broadcasts 
   await round(3)
 })
 
-t.test('delivers responses that leave timers or connections open while another task is ignored', async (t) => {
+t.test('a task that leaves a timer or connection open gets its response while another task is pending', async (t) => {
   const { ask } = await running(
     t,
     `const net = require('net')
@@ -255,7 +255,7 @@ t.test('delivers responses that leave timers or connections open while another t
   t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
 })
 
-t.test('delivers complete streams while another task is ignored', async (t) => {
+t.test('streams are delivered in full while the app never responds to another task', async (t) => {
   const { ask } = await running(
     t,
     `process.on('message', (id) => {
@@ -295,7 +295,7 @@ for (const concurrency of [1, 32]) {
   })
 }
 
-t.test("a forTask() stream ends with reply.end(), and send.news() isn't treated as a response", async (t) => {
+t.test('reply.end() ends a forTask() stream, and send.news() broadcasts instead of responding', async (t) => {
   const { ask, news } = await running(
     t,
     `const replies = []
@@ -335,7 +335,7 @@ t.test('a CPU-bound app and its child processes exit when the peer is killed', a
   await t.resolves(until(() => !pids.some(isAlive)))
 })
 
-t.test("a non-streaming call fails on a multi-chunk stream, but gets a generator's first value", async (t) => {
+t.test('a non-streaming call fails if a handler returns a multi-chunk stream, but accepts a generator', async (t) => {
   const { ask } = await running(
     t,
     `const { Readable, Stream } = require('stream')
@@ -359,7 +359,7 @@ t.test("a non-streaming call fails on a multi-chunk stream, but gets a generator
   t.equal(await ask(['generator', 'a', 'b']), 'a')
 })
 
-t.test('treats a returned object with pipe() and on() as a plain value unless it is readable', async (t) => {
+t.test("a handler's result isn't treated as a stream just because it has pipe() and on()", async (t) => {
   const { ask } = await running(
     t,
     `const { Readable, Writable } = require('stream')
@@ -372,7 +372,7 @@ t.test('treats a returned object with pipe() and on() as a plain value unless it
   for (const kind of ['writable', 'other']) t.equal(await ask(kind), kind)
 })
 
-t.test("a SIGTERM listener can wait for an unref'd timer", async (t) => {
+t.test("an app's SIGTERM listener can wait for an unref'd timer before exiting", async (t) => {
   const { runner, printed } = await running(
     t,
     `process.on('message', () => {})
@@ -382,7 +382,7 @@ t.test("a SIGTERM listener can wait for an unref'd timer", async (t) => {
   await t.resolves(until(() => printed.includes('saved')))
 })
 
-t.test('uses a declared handler even if it is frozen and has three parameters', async (t) => {
+t.test('an export declared as the handler is used even if it is frozen and has three parameters', async (t) => {
   const program =
     "export default Object.freeze(function main(a, b, c) { return a }); export const telepathine = 'handler'"
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(1), 1)
@@ -401,7 +401,7 @@ const polite = `const code = \`process.on('SIGTERM', () => {}); setInterval(() =
   process.on('message', () => {})
   process.on('SIGTERM', () => process.on('exit', () => console.log('app saved')))`
 
-t.test('an app that exits during shutdown runs its exit listeners, and its child gets the grace period', async (t) => {
+t.test('at shutdown, an app runs its exit listeners, and its child process gets a grace period', async (t) => {
   const { runner, printed } = await running(t, polite)
   await until(() => printed.length > 0)
   await runner.stop()
@@ -409,7 +409,7 @@ t.test('an app that exits during shutdown runs its exit listeners, and its child
   t.strictSame(printed.slice(1), ['app saved', 'child saved'])
 })
 
-t.test("the child process of an app that exits normally doesn't outlive a killed peer", async (t) => {
+t.test("if the peer is killed, an app's child process is terminated even though the app exits normally", async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'zoo/w.cjs': polite })
   const peer = await peerWithApp(t, folder)

@@ -53,7 +53,7 @@ async function atWork(t: Test, program: string) {
 
 const good = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
 
-t.test('only the job that throws fails, and the others are retried without using an attempt', async (t) => {
+t.test('when a job crashes the app, only that job fails, and the others retry without using an attempt', async (t) => {
   const { work, host, folder, beginnings } = await atWork(
     t,
     `
@@ -76,7 +76,7 @@ t.test('only the job that throws fails, and the others are retried without using
   for (const n of good) t.equal(await beginnings(n), 2, String(n))
 })
 
-t.test('after an unexplained crash, jobs run one at a time until one reproduces it', async (t) => {
+t.test("if a crash can't be traced to a job, the interrupted jobs run in isolation until one crashes", async (t) => {
   const { work, host, beginnings, processOf } = await atWork(
     t,
     `
@@ -121,7 +121,7 @@ t.test('requeues a job without using an attempt when its host stops', async (t) 
   t.equal(await work.outcome(token), 'long')
 })
 
-t.test("retries suspect jobs in the main process if the app can't run as two processes", async (t) => {
+t.test("after a crash, retries jobs in the app's main process if the app can't run a second process", async (t) => {
   const { work, host, beginnings } = await atWork(
     t,
     `
@@ -139,7 +139,7 @@ t.test("retries suspect jobs in the main process if the app can't run as two pro
   t.strictSame(await Promise.all(['a', 'b'].map(beginnings)), [2, 2])
 })
 
-t.test("jobs don't use an attempt when their stuck process is replaced", async (t) => {
+t.test("a job is retried without using an attempt if another task makes the app's process hang", async (t) => {
   const { peer, work, host, folder, beginnings } = await atWork(
     t,
     `

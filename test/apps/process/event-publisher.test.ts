@@ -4,7 +4,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { clock } from '../fixtures/clock.js'
 
-t.test('reports how many broadcasts the peer rejected, and why', async (t) => {
+t.test("reports how many of an app's events couldn't be broadcast, and why", async (t) => {
   const printed: string[] = []
   const peer = new Telepathine(0, [], { maxValueBytes: 2_048 })
   const news = new AppEventPublisher(peer, clock, (app, line) => printed.push(`${app} ${line}`))

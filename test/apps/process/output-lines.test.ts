@@ -78,7 +78,7 @@ t.test('forwards the last line of a destroyed stream', async (t) => {
   t.strictSame(lines, ['last'])
 })
 
-t.test('applies the same rate limit to long and short lines', async (t) => {
+t.test('long lines are subject to the same lines-per-second limit as short ones', async (t) => {
   const { lines, write } = printedOf()
   await write(`${full}y\n`.repeat(101))
   t.equal(lines.filter((line) => line === full + mark).length, 100)

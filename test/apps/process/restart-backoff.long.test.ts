@@ -27,7 +27,7 @@ function withoutPauses(t: Test) {
 
 const locking = (then: string) => `require('fs').writeFileSync('../app.lock', '', { flag: 'wx' }); ${then}`
 
-t.test('a failed app starts once a long-held lock is released', async (t) => {
+t.test('an app that failed to start because of a lock file is retried until the file is removed', async (t) => {
   const { pauses, rounds } = withoutPauses(t)
   const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
   await writeFiles(folder, { 'app.lock': '' })
@@ -46,7 +46,7 @@ t.test('a failed app starts once a long-held lock is released', async (t) => {
   t.equal(pauses[0], 500, 'the next order starts with a short pause')
 })
 
-t.test('a failed app starts once its port is free', async (t) => {
+t.test('an app that failed to start because its port was in use is retried until the port is free', async (t) => {
   const third = createServer().listen(0, '127.0.0.1')
   await once(third, 'listening')
   const { port } = third.address() as AddressInfo
@@ -59,7 +59,7 @@ t.test('a failed app starts once its port is free', async (t) => {
   t.match(await ask(), { tag: '1' })
 })
 
-t.test('stops retrying a version that turns out to be broken after a lock conflict', async (t) => {
+t.test('stops retrying a version if it throws another error after its lock conflict is resolved', async (t) => {
   const { rounds } = withoutPauses(t)
   const { slot, stands, standings, folder } = await slotFor(t, { 1: locking('throw new Error("bad")') })
   await writeFiles(folder, { 'app.lock': '' })
@@ -72,7 +72,7 @@ t.test('stops retrying a version that turns out to be broken after a lock confli
   t.equal(standings.length, count)
 })
 
-t.test("retries don't interrupt the fallback version after a lock conflict", async (t) => {
+t.test('the previous version keeps running while a new version is retried because of a lock conflict', async (t) => {
   const { rounds } = withoutPauses(t)
   const { slot, ask, folder, owner } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
   owner.catalog.ran = () => [{ hash: '1', version: 1 }]

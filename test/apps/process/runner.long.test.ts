@@ -24,7 +24,7 @@ for (const [form, program, file] of [
   })
 }
 
-t.test('a handler runs without monkey patches, and an error fails only its own task', async (t) => {
+t.test('an exported handler runs without patched built-ins, and an error fails only its own task', async (t) => {
   const { ask, runner } = await running(
     t,
     `const { write } = require('net').Socket.prototype
@@ -46,7 +46,7 @@ t.test('a handler runs without monkey patches, and an error fails only its own t
   t.equal(runner.pid, pid)
 })
 
-t.test('a generator streams with backpressure, and is closed when the caller aborts', async (t) => {
+t.test('a generator handler streams with backpressure, and is closed when the caller aborts', async (t) => {
   const { ask, runner, printed } = await running(
     t,
     `let count = 0
@@ -85,7 +85,7 @@ for (const [when, wait] of [
   ['after an import', `setTimeout(() => import('./late.mjs'), 100)`],
   ['when it has nothing else to do', `process.once('beforeExit', () => setTimeout(start, 100))`],
 ]) {
-  t.test(`uses the listener of a module that exports a function and listens ${when}`, async (t) => {
+  t.test(`prefers a message listener to an exported function if the module adds the listener ${when}`, async (t) => {
     const others = { 'node_modules/kit/index.js': listen, 'late.mjs': listen }
     const program = `const start = () => require('kit'); module.exports = async (input, context) => 'export'; ${wait}`
     const { ask, runner } = await running(t, program, {}, 'w.cjs', others)
@@ -97,13 +97,13 @@ for (const [form, program, file] of [
   ['an ES module', `export default ${double}; export const telepathine = 'handler'`, 'w.mjs'],
   ['CommonJS', `module.exports = ${double}; module.exports.telepathine = 'handler'`, 'w.cjs'],
 ] as const) {
-  t.test(`uses a handler declared in ${form} despite open handles and a message listener`, async (t) => {
+  t.test(`uses an export declared as the handler in ${form}, despite open handles and a listener`, async (t) => {
     const { ask } = await running(t, `setInterval(() => {}, 1000); ${listen}; ${program}`, {}, file)
     t.equal(await ask(1), 2)
   })
 }
 
-t.test('restarts a program that exits after a once() listener, and never calls its export', async (t) => {
+t.test('restarts an app that exits after its once() listener has run, instead of calling its export', async (t) => {
   const program = `module.exports = (n) => 'export'; process.once('message', () => process.send('listener'))`
   const { ask, runner } = await running(t, program)
   const { pid } = runner
@@ -112,7 +112,7 @@ t.test('restarts a program that exits after a once() listener, and never calls i
   t.equal(await ask(0), 'listener')
 })
 
-t.test('an undeclared export gets no tasks while a handle is open, and a notice explains the fix', async (t) => {
+t.test('if an app has open handles, its export gets no tasks until it is declared a handler', async (t) => {
   const { runner, printed } = await running(t, `setInterval(() => {}, 1000); exports.default = function work(n) {}`)
   t.notOk(runner.acceptsTasks)
   t.match([runner.notice, ...printed], [/telepathine = 'handler'/, /telepathine = 'handler'/])
@@ -124,7 +124,7 @@ for (const [what, program, message] of [
   ['a class', 'module.exports = class { constructor(options) {} }', /exit code 0\)/],
   ['a function, with an exit code', `module.exports = ${double}; process.exitCode = 3`, /exit code 3\)/],
 ] as const) {
-  t.test(`fails to start a program that exports ${what} and then exits`, async (t) => {
+  t.test(`an app fails to start if it exports ${what} and then exits`, async (t) => {
     await t.rejects(running(t, program), { code: 'ERR_DRAINING', message })
   })
 }
@@ -139,14 +139,14 @@ t.test("treats an app that starts a thread as outdated, because the thread's mod
   t.ok(await runner.isOutdated())
 })
 
-t.test('a listener receives tasks only after its module has finished loading', async (t) => {
+t.test('a message listener receives tasks only after its module has finished loading', async (t) => {
   const program = `let state = 'early'
     process.on('message', () => process.send(state))
     state = await new Promise((resolve) => setTimeout(resolve, 300, 'connected'))`
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(0), 'connected')
 })
 
-t.test('a listener gets tasks despite an endless top-level await, and without delay after a crash', async (t) => {
+t.test('a message listener gets tasks despite an endless top-level await', async (t) => {
   // `performance.now()` runs 100 times faster in the app's first process, and is frozen after the restart.
   const program = `const now = performance.now.bind(performance)
     const fs = await import('node:fs')
@@ -164,7 +164,7 @@ t.test('a listener gets tasks despite an endless top-level await, and without de
   t.equal(await ask(0), 'listener')
 })
 
-t.test('a module that awaits its messages at the top level receives them', async (t) => {
+t.test('a module that waits for messages in a top-level await receives its tasks', async (t) => {
   const program = `import { once } from 'node:events'
     for (;;) process.send((await once(process, 'message'))[0])`
   const { ask } = await running(t, program, { concurrency: 1 }, 'w.mjs')
@@ -198,7 +198,7 @@ for (const [form, program] of [
   ['a handler', 'module.exports = block'],
   ['a listener', "process.on('message', async (file) => process.send(await block(file)))"],
 ]) {
-  t.test(`the response from ${form} isn't delayed by later tasks that block`, async (t) => {
+  t.test(`a response from ${form} isn't delayed by later tasks that block the event loop`, async (t) => {
     const [{ ask }, folder] = [await running(t, `${blocking}\n${program}`), await tempFolder(t)]
     await ask(folder)
     const files = ['a', 'b', 'c'].map((name) => join(folder, name))
@@ -210,7 +210,7 @@ for (const [form, program] of [
   })
 }
 
-t.test('a handler skips queued tasks that were cancelled while it was blocked', async (t) => {
+t.test('a handler skips queued tasks that were cancelled while its event loop was blocked', async (t) => {
   const [{ ask }, folder] = [await running(t, `${blocking}\nmodule.exports = block`), await tempFolder(t)]
   await ask(folder)
   const first = ask(join(folder, 'free'))

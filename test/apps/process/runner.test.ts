@@ -90,7 +90,7 @@ t.test('streams chunks in order until end() is called, the stream goes idle or t
   t.strictSame(news, [{ hello: 'of my own accord' }])
 })
 
-t.test('the app sees that a task was cancelled', async (t) => {
+t.test('cancelling a task rejects it and aborts its signal in the app', async (t) => {
   const { runner, printed } = await zoo(t, 'echo')
   await runner.start()
   const gone = new AbortController()
@@ -105,23 +105,20 @@ t.test('the app sees that a task was cancelled', async (t) => {
 })
 
 for (const how of ['crash', 'reject'] as const) {
-  t.test(
-    `a task that makes the app ${how} fails with its error, other tasks are lost, and the app restarts`,
-    async (t) => {
-      const { runner, states } = await zoo(t, 'echo')
-      await runner.start()
-      const other = runner.run({ never: true }, task())
-      const bad = runner.run({ [how]: 'this' }, task())
-      await t.rejects(bad, { name: how === 'crash' ? 'RangeError' : 'TypeError', message: 'cannot do this' })
-      await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo exited.*exit code 1.*cannot do this/s })
-      t.match(await runner.run({ n: 1 }, task()), { n: 1 }, 'a task that comes meanwhile waits')
-      t.strictSame(
-        states.map(([state]) => state),
-        ['starting', 'running', 'waiting', 'starting', 'running'],
-      )
-      await until(() => true)
-    },
-  )
+  t.test(`if a task makes the app ${how}, it fails with that error and the app restarts`, async (t) => {
+    const { runner, states } = await zoo(t, 'echo')
+    await runner.start()
+    const other = runner.run({ never: true }, task())
+    const bad = runner.run({ [how]: 'this' }, task())
+    await t.rejects(bad, { name: how === 'crash' ? 'RangeError' : 'TypeError', message: 'cannot do this' })
+    await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo exited.*exit code 1.*cannot do this/s })
+    t.match(await runner.run({ n: 1 }, task()), { n: 1 }, 'a task that comes meanwhile waits')
+    t.strictSame(
+      states.map(([state]) => state),
+      ['starting', 'running', 'waiting', 'starting', 'running'],
+    )
+    await until(() => true)
+  })
 }
 
 t.test('fails running tasks when the app exits or is killed', async (t) => {
@@ -142,7 +139,7 @@ t.test("start() rejects with the app's error if the app fails to start", async (
   await t.rejects(runner.run({}, task()), { code: 'ERR_DRAINING' })
 })
 
-t.test("doesn't treat an app that is slow to fail as started", async (t) => {
+t.test("an app that hasn't finished loading isn't treated as started, even after a minute", async (t) => {
   const { runner } = await zoo(t, 'broken')
   const clock = useFakeTimers({ toFake: ['setTimeout'] })
   const started = t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /does not even start/ })
@@ -234,7 +231,7 @@ t.test('a process forked by an app exchanges messages only with the app', async 
   t.match(await runner.run(7, task()), { n: 7, square: 49, args: [/^--max-old-space-size/] })
 })
 
-long('replaces an app that is stuck after a cancelled task, without reporting a crash', async (t) => {
+long('restarts an app that hangs on a cancelled task, without reporting a crash', async (t) => {
   const { runner, states, printed } = await zoo(t, 'odd')
   await runner.start()
   const { pid } = (await runner.run({}, task())) as { pid: number }
@@ -270,19 +267,15 @@ t.test('with concurrency 1, drops a late response to a cancelled task', async (t
   t.strictSame(news, [])
 })
 
-t.test(
-  'kills and restarts an app whose off-heap memory exceeds the limit',
-  { skip: process.platform !== 'linux' },
-  async (t) => {
-    const { runner, states } = await zoo(t, 'odd', { memoryMB: 16 })
-    await runner.start()
-    await t.rejects(runner.run({ hoards: true }, task()), { code: 'ERR_PEER_LOST', message: /at most 96 MiB.*got/ })
-    await until(() => states.at(-1)?.[0] === 'running')
-    t.match(await runner.run({}, task()), { pid: /\d+/ }, 'and comes back')
-  },
-)
+t.test('restarts an app whose off-heap memory exceeds the limit', { skip: process.platform !== 'linux' }, async (t) => {
+  const { runner, states } = await zoo(t, 'odd', { memoryMB: 16 })
+  await runner.start()
+  await t.rejects(runner.run({ hoards: true }, task()), { code: 'ERR_PEER_LOST', message: /at most 96 MiB.*got/ })
+  await until(() => states.at(-1)?.[0] === 'running')
+  t.match(await runner.run({}, task()), { pid: /\d+/ }, 'and comes back')
+})
 
-t.test('forwards long lines from stdout and stderr, and searches only their start for errors', async (t) => {
+t.test('forwards 64 KiB output lines, but ignores an EADDRINUSE at the end of such a line', async (t) => {
   const line = ' EADDRINUSE'.padStart(65_536, 'x')
   const app = await tempFolder(t)
   await writeFile(join(app, 'logs.mjs'), `console.log('${line}'); console.error('${line}'); setInterval(() => {}, 1e6)`)
@@ -293,7 +286,7 @@ t.test('forwards long lines from stdout and stderr, and searches only their star
   t.notOk(runner.isResourceInUse)
 })
 
-long('truncates a long line and forwards a burst of broadcasts', async (t) => {
+long('truncates a 64 MiB output line, and forwards a burst of 300 events', async (t) => {
   const { runner, printed, news } = await zoo(t, 'odd')
   await runner.start()
   await runner.run({ prints: 64 }, task())
@@ -309,7 +302,7 @@ long('truncates a long line and forwards a burst of broadcasts', async (t) => {
   t.equal(news.length, 300)
 })
 
-long('replaces a process that stays stuck, even if it has another task', async (t) => {
+long('restarts an app that hangs for 30 s on a cancelled task, even if it has another task', async (t) => {
   const { runner, printed } = await zoo(t, 'odd')
   await runner.start()
   const gone = new AbortController()

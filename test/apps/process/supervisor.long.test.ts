@@ -14,7 +14,7 @@ t.jobs = 3
 
 const linuxOnly = { skip: process.platform !== 'linux' }
 
-t.test('keeps the old version running if the new one fails before it listens', async (t) => {
+t.test('keeps the old version running if the new one crashes before it listens for messages', async (t) => {
   const late = 'setTimeout(() => { throw new Error("no database") }, 2500)'
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: late })
   const good = order({ hash: '1' })
@@ -66,7 +66,7 @@ for (const [kind, file, program, error] of [
   ['an Express app', 'w.cjs', `${open}; module.exports = (request, response, next) => {}`, undefined],
   ['an endless top level', 'w.mjs', `${open}; await new Promise(() => {})`, undefined],
 ] as const) {
-  t.test(`a version with ${kind} ${error ? 'does not replace' : 'replaces'} a worker`, async (t) => {
+  t.test(`a new version with ${kind} ${error ? 'does not replace' : 'replaces'} one that accepts tasks`, async (t) => {
     const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1') }, { clock: impatient })
     await writeFiles(folder, { [`2/${file}`]: program })
     for (const hash of ['1', '2']) {
@@ -78,20 +78,17 @@ for (const [kind, file, program, error] of [
   })
 }
 
-t.test(
-  "without the old version, a peer rejects a handler that isn't ready only if replacesWorker is set",
-  async (t) => {
-    const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
-    slot.applyCommand(order({ hash: '2', replacesWorker: true }), { isChosen: true })
-    await stands(({ state }) => state === 'running' || state === 'failed')
-    t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
-    const want = order({ hash: '2' })
-    slot.applyCommand(want, { isChosen: true })
-    await stands(running(want))
-  },
-)
+t.test('with no old version running, a handler that gets no tasks fails only if replacesWorker is set', async (t) => {
+  const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
+  slot.applyCommand(order({ hash: '2', replacesWorker: true }), { isChosen: true })
+  await stands(({ state }) => state === 'running' || state === 'failed')
+  t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
+  const want = order({ hash: '2' })
+  slot.applyCommand(want, { isChosen: true })
+  await stands(running(want))
+})
 
-t.test('run() sets replacesWorker only if the app is already running as a worker', async (t) => {
+t.test('run() sets replacesWorker in the desired state only if the app is already accepting tasks', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/w.cjs': echo('1') })
   const start = async () => {
@@ -137,7 +134,7 @@ t.test("keeps the old version running if another program holds the new version's
   }
 })
 
-t.test("the app's status includes a notice about an export that gets no tasks", async (t) => {
+t.test("the app's status has a notice if its exported function isn't being used as the handler", async (t) => {
   const { slot, stands } = await slotFor(t, { 1: 'module.exports = (n) => n; setInterval(() => {}, 1000)' })
   const want = order({ hash: '1' })
   slot.applyCommand(want, { isChosen: true })
@@ -146,7 +143,7 @@ t.test("the app's status includes a notice about an export that gets no tasks", 
 })
 
 for (const type of ['commonjs', 'module']) {
-  t.test(`restarts a ${type} app only if a package in a parent directory has changed`, async (t) => {
+  t.test(`starting a running ${type} app restarts it only if a package in a parent directory changed`, async (t) => {
     const head = type === 'module' ? "import tag from 'tag/index.js'" : "const tag = require('tag')"
     const program = `${head}; process.on('message', () => process.send({ tag, pid: process.pid }))`
     const { slot, stands, ask, folder } = await slotFor(t, { own: program })
@@ -170,7 +167,7 @@ for (const type of ['commonjs', 'module']) {
   })
 }
 
-t.test('restarts an app when a symlink to its modules points to a new target', async (t) => {
+t.test('starting a running app again restarts it if a symlink to its modules has a new target', async (t) => {
   const { slot, stands, ask, folder } = await slotFor(t, { own: "module.exports = require('../current/tag.js')" })
   await writeFiles(folder, { 'a/tag.js': 'module.exports = () => ({ tag: "a" })' })
   await writeFiles(folder, { 'b/tag.js': 'module.exports = () => ({ tag: "b" })' })

@@ -42,7 +42,7 @@ t.test("never reports the old version's status as the result of a new deploy", a
   t.notOk(standings.some(running(bad)))
 })
 
-t.test("a new desired state aborts the wait for the peer's turn in a rollout", async (t) => {
+t.test("a new desired state cancels a rollout that is still waiting for this peer's turn", async (t) => {
   const aborted: string[] = []
   const { slot, stands, ask } = await slotFor(
     t,
@@ -68,7 +68,7 @@ t.test("a new desired state aborts the wait for the peer's turn in a rollout", a
   t.match(await ask(), { tag: '2' })
 })
 
-t.test('retries a failed start if the app has run before', async (t) => {
+t.test('retries a failed start if the same deploy has already started successfully on some peer', async (t) => {
   const program = `if (!require('node:fs').existsSync('ready')) throw new Error('not ready'); ${echo('1')}`
   const { slot, stands, ask, folder } = await slotFor(t, { 1: program }, { isProven: () => true })
   const want = order({ hash: '1' })
@@ -79,7 +79,7 @@ t.test('retries a failed start if the app has run before', async (t) => {
   t.match(await ask(), { tag: '1' })
 })
 
-t.test('ignores a duplicate desired state, and stops the app when the peer is no longer chosen', async (t) => {
+t.test('ignores a duplicate desired state, and stops the app if this peer is no longer selected', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1') })
   const want = order({ hash: '1' })
   slot.applyCommand(want, { isChosen: true })

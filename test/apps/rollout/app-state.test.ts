@@ -16,7 +16,7 @@ const want = (peers?: number): Want => {
 }
 const hosts = Array.from({ length: 20 }, (_, n) => `10.0.0.${n}:1`)
 
-t.test('chooses the same peers regardless of their order in the list', async (t) => {
+t.test('selectPeers() chooses the same peers regardless of the order of its input', async (t) => {
   t.strictSame(selectPeers('a/b', want(), hosts), hosts)
   t.strictSame(selectPeers('a/b', want(30), hosts), hosts)
   const chosen = selectPeers('a/b', want(5), hosts)
@@ -25,7 +25,7 @@ t.test('chooses the same peers regardless of their order in the list', async (t)
   t.notSame(selectPeers('a/c', want(5), hosts), chosen)
 })
 
-t.test('changes at most one chosen peer when a peer joins or leaves', async (t) => {
+t.test('at most one of the peers selected for an app changes when a peer joins or leaves', async (t) => {
   const chosen = selectPeers('a/b', want(5), hosts)
   const without = selectPeers(
     'a/b',
@@ -37,7 +37,7 @@ t.test('changes at most one chosen peer when a peer joins or leaves', async (t) 
   t.ok(more.filter((peer) => chosen.includes(peer)).length >= 4)
 })
 
-t.test('ranks peers consistently regardless of their order in the list', async (t) => {
+t.test('rankPeers() returns the same ranking regardless of the order of its input', async (t) => {
   t.strictSame(rankPeers('a/b', hosts), rankPeers('a/b', hosts.toReversed()))
   t.strictSame(rankPeers('a/b', hosts).slice(0, 5), selectPeers('a/b', want(5), hosts))
 })
@@ -78,7 +78,7 @@ t.test('ignores malformed desired states and statuses', async (t) => {
   for (const value of none) t.equal(parseStatus(value), undefined)
 })
 
-t.test('parses the app name from the key of a desired state', async (t) => {
+t.test('appNameFromKey() extracts the app name from an apps:want: key, and ignores invalid keys', async (t) => {
   t.equal(appNameFromKey('apps:want:zoo/echo'), 'zoo/echo')
   for (const key of ['apps:want:', 'apps:want:../x', 'apps:at:zoo/echo', 'zoo/echo'])
     t.equal(appNameFromKey(key), undefined)

@@ -63,7 +63,7 @@ t.test("warns and continues if the file can't be written", async (t) => {
   t.equal(orders.all.size, 1)
 })
 
-t.test('limits the number of apps', async (t) => {
+t.test('stores the desired state of at most 10,000 apps', async (t) => {
   const file = join(await tempFolder(t), 'orders.json')
   const orders = new CommandStore(file)
   await orders.load(now)

@@ -27,7 +27,7 @@ t.test('no other peer starts a version that failed on the first one', async (t) 
   t.strictSame(turn('a', { a: failed }), { kind: 'first' }, 'it may try again itself')
 })
 
-t.test("the next peer tries the version if the first one can't attempt it", async (t) => {
+t.test('the next peer tries a version if the first peer fails without having run it', async (t) => {
   const unable = at('failed', { error: 'takes no code' })
   t.strictSame(turn('b', { a: unable }), { kind: 'first' })
   t.strictSame(turn('c', { a: unable }), { kind: 'wait' })
@@ -38,6 +38,6 @@ t.test("the next peer tries the version if the first one can't attempt it", asyn
   })
 })
 
-t.test('a peer that joins late starts a version that runs elsewhere', async (t) => {
+t.test('a peer starts a version without waiting if it is already running on another peer', async (t) => {
   t.strictSame(turn('a', { b: at('running') }), { kind: 'next' })
 })

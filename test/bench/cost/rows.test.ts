@@ -6,19 +6,19 @@ import { workloads } from '../../../bench/cost/workloads.js'
 
 const against100 = (...present: Counts[]) => compareCosts({ released: [{ bytes: 100 }], present }, { bytes: 1.05 })
 
-t.test('a row passes only if its mean ratio to the release is within its ceiling', async (t) => {
+t.test('a cost metric passes only if its mean ratio to the released version is within the limit', async (t) => {
   t.strictSame(against100({ bytes: 100 }, { bytes: 110 }), [
     { quantity: 'bytes', released: '100', present: '105 (100–110)', ratio: 1.05, ceiling: 1.05, passes: true },
   ])
   t.match(against100({ bytes: 106 }), [{ ratio: 1.06, passes: false }])
 })
 
-t.test('a row fails if its count or its ceiling is missing', async (t) => {
+t.test('a cost metric fails if its measurement or its allowed maximum is missing', async (t) => {
   t.match(against100({}), [{ passes: false }])
   t.match(against100({ bytes: 0 }), [{ passes: false }])
   t.match(compareCosts({ released: [{ bytes: 1 }], present: [{ bytes: 1 }] }), [{ passes: false }])
 })
 
-t.test('every workload has a ceiling, and every ceiling has a workload', async (t) => {
+t.test('the cost limits are defined for exactly the workloads that exist', async (t) => {
   t.strictSame(Object.keys(maxCostRatios), Object.keys(workloads))
 })

@@ -15,7 +15,7 @@ function judge(heard: number[], startedAt = 25_000, joinedAt = startedAt + 500) 
   return { differences, gaps: model.counts['gaps of newcomers'] }
 }
 
-t.test('the model allows and counts gaps for events that expired before a peer joined', async (t) => {
+t.test('a joining peer may skip events that expired before it joined, and the gaps are counted', async (t) => {
   t.strictSame(judge([4, 5, 6]), { differences: 0, gaps: 0 })
   t.strictSame(judge([4, 6, 7]), { differences: 0, gaps: 1 })
 })

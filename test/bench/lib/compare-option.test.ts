@@ -1,7 +1,7 @@
 import t from 'tap'
 import { compareOption } from '../../../bench/lib/compare-option.js'
 
-t.test('alternates the run order, and compares alternatives with the runs that use the option', async (t) => {
+t.test('alternates runs with and without the option, and compares other systems only with the former', async (t) => {
   const order: boolean[] = []
   async function measure(withOption: boolean) {
     order.push(withOption)

@@ -17,7 +17,7 @@ t.test('alternates between the selected systems, and discards warm-up rounds', a
   t.match(columns('ms'), { ours: { min: 4, max: 5, count: 2 }, rivals: { redis: { min: 3, max: 6, count: 2 } } })
 })
 
-t.test('a failing alternative has its processes stopped and does not affect other results', async (t) => {
+t.test("if another system's benchmark fails, its processes are stopped and the other results are kept", async (t) => {
   let ended = 0
   const redis = async () => ({ ...(await failing()), processes: [{ end: async () => void ended++ }] })
   const steady = freshEachRound(async () => ({ ms: 1 }))
@@ -27,6 +27,6 @@ t.test('a failing alternative has its processes stopped and does not affect othe
   t.strictSame([ours?.count, rivals.nats?.count, Object.keys(rivals), ended], [3, 3, ['nats'], 1])
 })
 
-t.test('rejects if the benchmark of telepathine itself fails', async (t) => {
+t.test('runInterleaved() rejects if the benchmark of telepathine itself fails', async (t) => {
   await t.rejects(runInterleaved(all, { ours: failing }, { rounds: 1 }), /too slow/)
 })

@@ -8,7 +8,7 @@ import { rows, type Row } from '../../../bench/results/rows.js'
 const row: Row = { id: 'row', words: '', rival: 'redis', script: 'join', part: 'silent', differs: '', buys: '' }
 const figure = { id: 'silent', name: 'time', unit: 'ms', ours: summarize([1]) }
 
-t.test('rows with the same script and part share a run, even if their alternatives differ', async (t) => {
+t.test('benchmarks with the same script and part share one run, even if they compare different systems', async (t) => {
   const others: Row[] = [
     { ...row, id: 'part', part: 'listening' },
     { ...row, id: 'rival', rival: 'nats' },
@@ -18,17 +18,17 @@ t.test('rows with the same script and part share a run, even if their alternativ
   t.strictSame(groups, [['row', 'rival'], ['part'], ['script']])
 })
 
-t.test('each row has a unique ID and label', async (t) => {
+t.test('each row of the results table has a unique ID and label', async (t) => {
   for (const key of ['id', 'label'] as const) t.equal(new Set(rows.map((each) => each[key])).size, rows.length, key)
 })
 
-t.test('a failing alternative does not affect other rows in the same run', async (t) => {
+t.test('if one competing system fails, the other comparisons in the same run keep their results', async (t) => {
   const output = [{ ...figure, rivals: { redis: summarize([2]) }, gaveUp: { nats: 'too slow' } }]
   t.strictSame(extractOutcome(row, output).figure?.rivals, { redis: summarize([2]) })
   t.strictSame(extractOutcome({ ...row, rival: 'nats' }, output), { failure: 'the rival: too slow' })
 })
 
-t.test('a row has a result only if both systems were measured', async (t) => {
+t.test('a comparison has a result only if both telepathine and the other system were measured', async (t) => {
   const rivals = { redis: summarize([2]), nats: summarize([3]) }
   t.strictSame(extractOutcome(row, [{ ...figure, rivals }]).figure?.rivals, { redis: summarize([2]) })
   t.strictSame(extractOutcome(row, [{ ...figure, gaveUp: { redis: 'too slow' } }]), { failure: 'the rival: too slow' })
@@ -40,7 +40,7 @@ for (const [id, note] of [
   ['deaf', '| Serf | not measured: its firewall needs root |'],
   ['narrow', '| Raw TCP | not measured: its link needs root |'],
 ] as const) {
-  t.test(`without root, the ${id} row is skipped with a note`, { skip: !process.getuid }, async (t) => {
+  t.test(`without root privileges, the "${id}" benchmark is skipped`, { skip: !process.getuid }, async (t) => {
     const getuid = sinon.stub(process, 'getuid').returns(1_000)
     const measuring = measureGroup([rows.find((each) => each.id === id)], 'abc', [])
     getuid.restore()

@@ -32,7 +32,7 @@ t.test('the results page and the README both show wins, losses and failures', as
   )
 })
 
-t.test('figures have three significant digits, and only the full results show ranges', async (t) => {
+t.test('results have three significant digits, and the README omits their ranges', async (t) => {
   const figure = {
     name: '',
     unit: '1/s',
@@ -55,7 +55,7 @@ function pageAt(ms: number): string {
   return renderResultsPage(Object.fromEntries(all))
 }
 
-t.test('each losing row appears under its topic, with its setup and trade-off stated once', async (t) => {
+t.test('each benchmark that telepathine loses appears under its topic, with its setup and trade-off', async (t) => {
   const sections = pageAt(3).split(/^## /m)
   for (const { id, topic, label, setup, tradeOff } of rows) {
     const section = sections.find((each) => each.startsWith(`${topics[topic]}\n`)) ?? ''
@@ -64,11 +64,11 @@ t.test('each losing row appears under its topic, with its setup and trade-off st
   }
 })
 
-t.test('wins and ties show no trade-off', async (t) => {
+t.test('no trade-off note is shown for a benchmark that telepathine wins or ties', async (t) => {
   for (const page of [pageAt(1), pageAt(2)]) for (const { id, tradeOff } of rows) t.notMatch(page, tradeOff, id)
 })
 
-t.test('the page reports the machine load, and the commit that each row was measured on', async (t) => {
+t.test('the results page reports the machine load, and the commit that each benchmark ran on', async (t) => {
   t.match(renderResultsPage(results), '| 2026-01-02 03:04 | 0.4 | 1%, 2% |')
   t.match(renderResultsPage(results), '- All rows: commit abc; two cores.')
   const mixed = renderResultsPage({ ...results, locks: { ...origin, commit: 'def', failure: 'it crashed' } })

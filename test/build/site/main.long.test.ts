@@ -82,7 +82,7 @@ t.test('each guide keeps its title and anchors, and appears once in the sidebar'
   t.match(pages.get('docs/events.html'), 'href="../interfaces/telepathine.SayOptions.html"', 'a link to the API')
 })
 
-t.test('the site works in Chromium', withoutChromium, async (t) => {
+t.test('the documentation site works in Chromium', withoutChromium, async (t) => {
   const types: Record<string, string> = { '.html': 'text/html', '.css': 'text/css', '.svg': 'image/svg+xml' }
   // GitHub Pages serves a project under a path with the project's name.
   const server = createServer(({ url = '' }, response) => {
@@ -113,7 +113,7 @@ t.test('the site works in Chromium', withoutChromium, async (t) => {
     t.ok(diagrams >= 6)
   })
 
-  await t.test('search ranks a section or name in the top five, even with a colon or hyphens', async (t) => {
+  await t.test('search ranks the matching section or API name in the top five', async (t) => {
     await page.click('#tsd-search-trigger')
     const wanted = {
       'service discovery': 'docs/shared.html#service-discovery',
@@ -128,7 +128,7 @@ t.test('the site works in Chromium', withoutChromium, async (t) => {
     }
   })
 
-  await t.test('common queries find their page in the top three', async (t) => {
+  await t.test('search ranks the right page in the top three for common queries', async (t) => {
     const wanted = {
       'feature flags': 'docs/persistence.html',
       'graceful shutdown': 'docs/stopping.html',

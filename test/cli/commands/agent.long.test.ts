@@ -105,7 +105,7 @@ export default class extends Nanite.Actor {
   t.match(stdout, `[ [ 'web', 'fast' ] ]`)
 })
 
-t.test('agent and mapper exit despite an active timer, with code 1 if a push was lost', async (t) => {
+t.test('the agent and mapper commands exit despite an active timer, with code 1 if a push was lost', async (t) => {
   const path = await folder(t, {
     'actors/slow.js': `
       setInterval(() => {}, 1000)
@@ -162,7 +162,7 @@ exports.Slow = class Slow extends Nanite.Actor {
   t.match(mapper.stdout, `{ '${first.up.name}': { '${first.up.name}': 'done' } }`)
 })
 
-t.test('agent and mapper report a startup error in one line', async (t) => {
+t.test('the agent and mapper commands report a startup error in one line', async (t) => {
   const empty = await folder(t, { 'actors/none.js': 'export const a = 1\n' })
   await Promise.all(
     (

@@ -25,7 +25,7 @@ async function working(t: Test, queue: Queue): Promise<Dispatcher> {
   return work
 }
 
-t.test('a backup of a busy queue contains every job that was enqueued before it started', async (t) => {
+t.test('a backup of a busy queue contains every job that was enqueued before the backup started', async (t) => {
   const folder = join(t.testdir(), 'queue')
   const work = await working(t, await openQueue(`file:${folder}`))
   work.serve('held', () => new Promise(() => undefined), { durable: true })

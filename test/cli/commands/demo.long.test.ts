@@ -41,7 +41,7 @@ t.test('the demo shows every step and leaves no process behind', async (t) => {
   t.strictSame(pids.filter(isAlive), [])
 })
 
-t.test('reports a step that times out in one line, and exits with code 1', async (t) => {
+t.test('if a demo step times out, the command prints a one-line error and exits with code 1', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo'])
   t.ok(await script.prints(() => pidsOf(script.stdout).length === 5), script.stdout + script.stderr)
   const pids = pidsOf(script.stdout)

@@ -25,7 +25,7 @@ t.test('generates a different valid network key each time', async (t) => {
   t.not(networkKey, one.stdout.trim())
 })
 
-t.test('writes the key to a file that only its owner can read, and never overwrites one', async (t) => {
+t.test('--out writes the key to an owner-only file, and never overwrites an existing file', async (t) => {
   const file = join(folder(t), 'network.key')
   t.match(await keygen(t, '--out', file), { code: 0, stdout: '', stderr: '' })
   const key = readFileSync(file, 'utf8')

@@ -5,7 +5,7 @@ import { until } from '../../fixtures/until.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.test("a peer's problem appears in its metrics, and in members and top on another peer", async (t) => {
+t.test("a handler error appears in its peer's metrics, and in the members and top commands", async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const quiet = await new Telepathine(0, [a.name]).start().joined()

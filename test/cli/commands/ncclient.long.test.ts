@@ -26,7 +26,7 @@ t.test('prints the configuration and the connected clients', async (t) => {
   t.match(client, { uuid: one.agent.uuid, pid: process.pid })
 })
 
-t.test('reloadconfig and its alias reload the configuration, unless it is invalid', async (t) => {
+t.test('reloadconfig() and its alias apply a valid configuration, and an invalid one is rejected', async (t) => {
   const server = await serve(t, { A: {} })
   const { config, socketdir } = server
   const [good, bad] = [join(socketdir, 'good.json'), join(socketdir, 'bad.json')]

@@ -49,7 +49,7 @@ t.test('exits on SIGTERM despite an active timer', async (t) => {
   t.equal(await script.ended, 0)
 })
 
-t.test('exits with code 1 if an agent has unread messages', async (t) => {
+t.test('exits with code 1 on SIGTERM if a stalled agent has not read all of its messages', async (t) => {
   const { path, socketdir } = await configured(t)
   const script = command(t, path)
   t.ok(await script.prints((lines) => lines.length === 1))
@@ -72,7 +72,7 @@ t.test('exits with code 1 if an agent has unread messages', async (t) => {
   t.match(script.stderr, /^telepathine: up to \d+ messages were lost/)
 })
 
-t.test('exits with code 1 if another server has not confirmed its messages', async (t) => {
+t.test('exits with code 1 on SIGTERM if another server has not acknowledged the last messages', async (t) => {
   const start = async (seeds: string[]) => {
     const socketdir = await socketFolder(t)
     const path = join(socketdir, 'config.json')
@@ -94,7 +94,7 @@ t.test('exits with code 1 if another server has not confirmed its messages', asy
   t.match(script.stderr, /did not confirm its last writes/)
 })
 
-t.test('reloads the configuration on SIGHUP, unless it is invalid', async (t) => {
+t.test('reloads the configuration on SIGHUP, unless the new configuration is invalid', async (t) => {
   const { path, write } = await configured(t)
   const script = command(t, path)
   t.ok(await script.prints((lines) => lines.length === 1))

@@ -42,7 +42,7 @@ t.test('a peer prints its address, joins the cluster, and shuts down gracefully'
   t.ok(existsSync(join(data, `127.0.0.1-${port}`, 'snapshot.json')))
 })
 
-t.test('peer and mapper accept comma-separated seeds, and ignore an empty string', async (t) => {
+t.test('the peer and mapper commands accept comma-separated seeds, and ignore an empty seed', async (t) => {
   const [a, b] = [await served(t), await served(t)]
   const data = await folder(t)
   const peer = new Script(t, 'lib/cli/main.ts', ['peer', ':0', '', `${a.name},${b.name}`, '--no-apps', '--data', data])
@@ -125,7 +125,7 @@ t.test('on SIGTERM, a peer finishes the tasks that it is running or forwarding',
   t.equal(await script.ended, 0)
 })
 
-t.test('rejects a peer with another key, and both peers report it', async (t) => {
+t.test('two peers with different network keys both report the mismatch', async (t) => {
   const port = await freePorts(2)
   const peer = async (at: number, key: string, ...seeds: string[]): Promise<Script> =>
     new Script(t, 'lib/cli/main.ts', ['peer', `:${at}`, ...seeds, '--no-apps', '--data', await folder(t)], {
@@ -138,7 +138,7 @@ t.test('rejects a peer with another key, and both peers report it', async (t) =>
   t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common( \(and \d+ more\))?$/m)
 })
 
-t.test("get, set, keys and members read and write a peer's state", async (t) => {
+t.test("the get, set, keys and members commands read and write a peer's state", async (t) => {
   const peer = await served(t, { http: { token: 'long-secret' } })
   const { name } = peer
   const run = async (...args: string[]) => telepathine(t, args, { TELEPATHINE_TOKEN: 'long-secret' })
@@ -172,7 +172,7 @@ t.test("get, set, keys and members read and write a peer's state", async (t) => 
   t.equal(peer.get('load'), undefined)
 })
 
-t.test('with --map, commands change a shared map at one peer and read it at another', async (t) => {
+t.test('with --map, the set command writes to a shared map, and get and keys read it on another peer', async (t) => {
   const [one, other] = [await served(t), await served(t)]
   other.addPeer(one.name)
   const name = 'größe/1'
@@ -203,34 +203,31 @@ for (const [setting, flags, env, expectedShares] of [
   ['TELEPATHINE_COUNTER_HANDOFF', [], { TELEPATHINE_COUNTER_HANDOFF: 'true' }, [1, 1, 1]],
   ['neither the flag nor the variable', [], {}, [1, 2, 3]],
 ] as const) {
-  t.test(
-    `with ${setting}, a restarted peer ${expectedShares[2] === 1 ? 'reuses its' : 'adds a'} counter share`,
-    async (t) => {
-      const data = await folder(t)
-      const first = await freePorts(2)
-      const [seed, restarted] = [{ port: first }, { port: first + 1 }]
-      async function start(peer: { port: number }, ...seeds: string[]): Promise<Script> {
-        const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
-        const script = new Script(t, 'lib/cli/main.ts', args, env)
-        t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
-        // Wait until the peer has joined, because the HTTP API also accepts increments before then, and those would
-        // create a new counter share.
-        await until(async () => (await ask(peer, '/readyz')).status === 200)
-        return script
-      }
+  t.test(`with ${setting}, a restart ${expectedShares[2] === 1 ? 'reuses its' : 'adds a'} counter share`, async (t) => {
+    const data = await folder(t)
+    const first = await freePorts(2)
+    const [seed, restarted] = [{ port: first }, { port: first + 1 }]
+    async function start(peer: { port: number }, ...seeds: string[]): Promise<Script> {
+      const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
+      const script = new Script(t, 'lib/cli/main.ts', args, env)
+      t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
+      // Wait until the peer has joined, because the HTTP API also accepts increments before then, and those would
+      // create a new counter share.
+      await until(async () => (await ask(peer, '/readyz')).status === 200)
+      return script
+    }
 
-      await start(seed)
-      for (const [restarts, shares] of expectedShares.entries()) {
-        const script = await start(restarted, `:${seed.port}`)
-        const counter = { name: 'visits', value: 5 * (restarts + 1) }
-        t.strictSame((await ask(restarted, '/counters/visits', { method: 'POST', json: 5 })).json, counter)
-        script.child.kill('SIGTERM')
-        t.strictSame([await script.ended, script.stderr], [0, ''])
-        t.strictSame((await ask(seed, '/counters')).json, { counters: [counter] })
-        t.equal(await counterShares(seed), shares, `shares after ${restarts} restarts`)
-      }
-    },
-  )
+    await start(seed)
+    for (const [restarts, shares] of expectedShares.entries()) {
+      const script = await start(restarted, `:${seed.port}`)
+      const counter = { name: 'visits', value: 5 * (restarts + 1) }
+      t.strictSame((await ask(restarted, '/counters/visits', { method: 'POST', json: 5 })).json, counter)
+      script.child.kill('SIGTERM')
+      t.strictSame([await script.ended, script.stderr], [0, ''])
+      t.strictSame((await ask(seed, '/counters')).json, { counters: [counter] })
+      t.equal(await counterShares(seed), shares, `shares after ${restarts} restarts`)
+    }
+  })
 }
 
 for (const [flags, env, seedOption, isCompressed] of [
@@ -242,7 +239,7 @@ for (const [flags, env, seedOption, isCompressed] of [
   [[], { TELEPATHINE_COMPRESS: 'false' }, true, false],
 ] as const) {
   const setting = JSON.stringify({ flags, env, seedOption })
-  t.test(`the initial sync is ${isCompressed ? 'compressed' : 'plain'} with ${setting}`, async (t) => {
+  t.test(`the initial sync is ${isCompressed ? 'compressed' : 'plain'} with the settings ${setting}`, async (t) => {
     const seed = await served(t, { compress: seedOption })
     const text = 'a line of text\n'.repeat(5_000)
     seed.map('pages').set('home', text)
@@ -255,7 +252,7 @@ for (const [flags, env, seedOption, isCompressed] of [
   })
 }
 
-t.test('hear and know stream events and key changes', async (t) => {
+t.test('the hear command streams events, and the know command streams key changes', async (t) => {
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
   const know = new Script(t, 'lib/cli/main.ts', ['know', peer.name, '--json'])
@@ -291,53 +288,49 @@ t.test('a command reports an error if its peer is unreachable or stops mid-strea
   t.match(hear.stderr, `telepathine: ${peer.name} has stopped\n`)
 })
 
-t.test('a peer that cannot create its data directory reports the path and the option', async (t) => {
+t.test('if the data directory cannot be created, the error names the path and the --data option', async (t) => {
   const data = join(t.testdir({ file: '' }), 'file', 'data')
   const { code, stderr } = await telepathine(t, ['peer', ':0', '--data', data])
   t.equal(code, 1)
   t.match(stderr, /^telepathine: cannot write to the data folder .*data: .*; set --data or TELEPATHINE_DATA/)
 })
 
-t.test(
-  'peers discover each other through PostgreSQL, accept jobs, and never reveal its password',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const server = await postgres()
-    t.teardown(() => server.remove())
-    const data = await folder(t)
-    const port = await freePorts(2)
-    const [first, second] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 1}`]
-    const config = join(data, 'peer.json')
-    const inQuery = `${server.url.replace(`:${password}`, '')}?password=${password}`
-    await writeFile(config, JSON.stringify({ queue: inQuery, queueName: 'app' }))
-    const env = {
-      TELEPATHINE_NETWORK: 'the key of this test',
-      TELEPATHINE_TOKEN: 'the-token-of-this-test',
-      DEBUG: 'telepathine:queue',
-    }
-    const start = (args: string[], more = {}): Script =>
-      new Script(t, 'lib/cli/main.ts', ['peer', ...args, '--data', data, '--no-apps'], { ...env, ...more })
-    const one = start([`auto:${port}`, '--queue-name', 'app'], { TELEPATHINE_QUEUE: server.url })
-    const other = start([`auto:${port + 1}`, '--config', config])
-    t.ok(await one.prints((lines) => lines.includes(`+ ${second} is there`)), one.stderr)
-    t.ok(await other.prints((lines) => lines.includes(`+ ${first} is there`)), other.stderr)
+t.test('peers discover each other through PostgreSQL and accept jobs', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  const data = await folder(t)
+  const port = await freePorts(2)
+  const [first, second] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 1}`]
+  const config = join(data, 'peer.json')
+  const inQuery = `${server.url.replace(`:${password}`, '')}?password=${password}`
+  await writeFile(config, JSON.stringify({ queue: inQuery, queueName: 'app' }))
+  const env = {
+    TELEPATHINE_NETWORK: 'the key of this test',
+    TELEPATHINE_TOKEN: 'the-token-of-this-test',
+    DEBUG: 'telepathine:queue',
+  }
+  const start = (args: string[], more = {}): Script =>
+    new Script(t, 'lib/cli/main.ts', ['peer', ...args, '--data', data, '--no-apps'], { ...env, ...more })
+  const one = start([`auto:${port}`, '--queue-name', 'app'], { TELEPATHINE_QUEUE: server.url })
+  const other = start([`auto:${port + 1}`, '--config', config])
+  t.ok(await one.prints((lines) => lines.includes(`+ ${second} is there`)), one.stderr)
+  t.ok(await other.prints((lines) => lines.includes(`+ ${first} is there`)), other.stderr)
 
-    const sent = await telepathine(t, ['send', first, 'invoice', '--job', '--durable'], env)
-    t.equal(sent.code, 0, sent.stderr)
-    const listed = await telepathine(t, ['queue', second, 'invoice', '--state', 'waiting'], env)
-    t.match(listed.stdout, sent.stdout.trim(), listed.stderr)
+  const sent = await telepathine(t, ['send', first, 'invoice', '--job', '--durable'], env)
+  t.equal(sent.code, 0, sent.stderr)
+  const listed = await telepathine(t, ['queue', second, 'invoice', '--state', 'waiting'], env)
+  t.match(listed.stdout, sent.stdout.trim(), listed.stderr)
 
-    await server.kill()
-    await until(() => [one, other].every(({ stderr }) => stderr.includes('the queue postgres://')))
-    const shown: unknown[] = []
-    for (const at of [port, port + 1]) {
-      for (const path of ['/', '/queues', '/schedules', '/metrics', '/readyz', '/peers']) {
-        shown.push(await ask({ port: at }, path))
-      }
+  await server.kill()
+  await until(() => [one, other].every(({ stderr }) => stderr.includes('the queue postgres://')))
+  const shown: unknown[] = []
+  for (const at of [port, port + 1]) {
+    for (const path of ['/', '/queues', '/schedules', '/metrics', '/readyz', '/peers']) {
+      shown.push(await ask({ port: at }, path))
     }
-    shown.push(await telepathine(t, ['peer', ':0', '--data', data, '--config', config]))
-    for (const { stdout, stderr } of [one, other]) shown.push(stdout, stderr)
-    t.match(JSON.stringify(shown), 'ERR_QUEUE')
-    t.notMatch(JSON.stringify(shown), password)
-  },
-)
+  }
+  shown.push(await telepathine(t, ['peer', ':0', '--data', data, '--config', config]))
+  for (const { stdout, stderr } of [one, other]) shown.push(stdout, stderr)
+  t.match(JSON.stringify(shown), 'ERR_QUEUE')
+  t.notMatch(JSON.stringify(shown), password)
+})

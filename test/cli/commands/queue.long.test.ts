@@ -95,7 +95,7 @@ t.test('lists, retries and discards dead letters, given the access token', async
   t.equal(left.stdout, '[]\n')
 })
 
-t.test('lists the jobs of a name by state, and cancels a running job', async (t) => {
+t.test('--state lists the jobs in a given state, and --discard cancels a running job', async (t) => {
   const { peer, work, run } = await asked(t)
   work.serve(
     'a/b',
@@ -127,7 +127,7 @@ t.test('lists the jobs of a name by state, and cancels a running job', async (t)
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
 })
 
-t.test('pauses, resumes and rate-limits a job name', async (t) => {
+t.test('--pause, --resume and --per-second pause, resume and rate-limit the jobs with a given name', async (t) => {
   const { work, run } = await asked(t)
   await work.enqueue('a/b')
   t.strictSame(await run('a/b', '--per-second', '0.5'), { code: 0, stdout: '', stderr: '' })
@@ -149,7 +149,7 @@ t.test('prints empty tables for a peer without a queue', async (t) => {
   t.match(dead, { code: 0, stdout: /^TOKEN.*\n$/ })
 })
 
-t.test('lists dead letters newest first with an escaped stack trace, and discards them all', async (t) => {
+t.test('lists dead letters newest first with an escaped stack trace, and --discard-all removes them', async (t) => {
   const peer = await served(t)
   const work = new Dispatcher(peer, { queue: await openQueue('memory:'), stacks: true })
   t.teardown(() => work.stop())
@@ -190,7 +190,7 @@ t.test('lists dead letters newest first with an escaped stack trace, and discard
   t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
 })
 
-t.test('prints the inner errors of an error without a message, but leaves its message empty', async (t) => {
+t.test('an AggregateError without a message is printed as its inner errors, but its message stays empty', async (t) => {
   const lines: string[] = []
   const { peer, work } = await queued(t, { logger: { warn: (line: string) => void lines.push(line), info() {} } })
   work.serve('mail', () => Promise.reject(new AggregateError([new Error('v4'), new Error('v6')])), { durable: true })
@@ -201,7 +201,7 @@ t.test('prints the inner errors of an error without a message, but leaves its me
   for (const text of ['AggregateError: v4; v6', 'dead letter: v4; v6']) t.match(lines.join(), text)
 })
 
-t.test('the list and --job show the causes of an error, and --outcome only its message', async (t) => {
+t.test("the dead letter list and --job show an error's causes, but --outcome shows only its message", async (t) => {
   const { peer, work } = await queued(t, { logger: { warn() {}, info() {} } })
   const refused = new AggregateError([new Error('v4', { cause: 'firewall' }), new Error('v6')], 'all failed')
   const failed = new Error('no mail: fetch failed', { cause: new Error('fetch failed', { cause: refused }) })
@@ -221,7 +221,7 @@ t.test('the list and --job show the causes of an error, and --outcome only its m
   }
 })
 
-t.test('reports that a 1.3.0 peer is too old for newer options', async (t) => {
+t.test('reports that a peer on version 1.3.0 is too old for the newer options', async (t) => {
   const folder = await releasedPackage(releases.find(({ version }) => version === '1.3.0')!.commit)
   const { Telepathine } = (await import(`${folder}/dist/lib/index.js`)) as typeof import('../../../lib/index.js')
   const old = (await import(`${folder}/dist/lib/work/index.js`)) as typeof import('../../../lib/work/index.js')

@@ -25,7 +25,7 @@ async function queued(t: Test, path: string, port: number, ...args: string[]) {
   return script
 }
 
-t.test('a job survives a crash of its peer, and is deduplicated by key', async (t) => {
+t.test('a durable job survives a crash of its peer, and is deduplicated by --key', async (t) => {
   const path = await folder(t)
   const port = await freePorts(1)
   const first = await queued(t, path, port, '--no-apps')
@@ -52,7 +52,7 @@ t.test('a job survives a crash of its peer, and is deduplicated by key', async (
   t.equal(second.stderr, '')
 })
 
-t.test('--wait prints the result or the error of a job that a worker app runs', async (t) => {
+t.test('--wait prints the result or error of a job that runs in a worker app', async (t) => {
   const path = await folder(t)
   const port = await freePorts(1)
   await mkdir(join(path, 'apps/mill'), { recursive: true })
@@ -85,7 +85,7 @@ t.test('--durable fails with an explanation if the peer has no queue', async (t)
   t.match(answer, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*has no queue[^\n]*\n$/ })
 })
 
-t.test('a wait that times out or is interrupted names the job, which stays in the queue', async (t) => {
+t.test('if --wait times out or is interrupted, the job ID is printed and the job stays in the queue', async (t) => {
   const port = await freePorts(1)
   await queued(t, await folder(t), port, '--no-apps')
   const args = ['send', `:${port}`, 'mill', '21', '--job', '--durable', '--wait']
@@ -111,7 +111,7 @@ t.test("a handler's error is printed unchanged, even if it quotes the input or l
   }
 })
 
-t.test('queue warns that a job name has no effect with a token', async (t) => {
+t.test('the queue command warns that a job name has no effect together with --discard', async (t) => {
   const { name } = await served(t)
   t.match((await telepathine(t, ['queue', name, 'mill', '--discard', 'a'])).stderr, 'the job name has no effect')
   t.notMatch((await telepathine(t, ['queue', name, '--discard', 'a'])).stderr, 'no effect')

@@ -18,7 +18,7 @@ t.test('runs the requested scenario and prints one JSON object', async (t) => {
   t.match(JSON.parse(stdout), { scenario: 'chaos', peers: 3, seed: 9, steps: 20, violations: [] })
 })
 
-t.test('exits with code 1 and prints a command to reproduce the run if it does not converge', async (t) => {
+t.test('if a run does not converge, the command prints how to reproduce it and exits with code 1', async (t) => {
   const args = ['converge', '--peers', '3', '--loss', '1', '--latency', '60000,60000', '--updates', '1']
   const { code, stdout, stderr } = await simulate(t, ...args)
   t.equal(code, 1)
@@ -26,7 +26,7 @@ t.test('exits with code 1 and prints a command to reproduce the run if it does n
   t.match(stderr, 'converge --seed 1 --peers 3 --loss 1 --latency 60000,60000 --updates 1')
 })
 
-t.test('--watch without a terminal prints frames, followed by the usual report', async (t) => {
+t.test('without a terminal, --watch prints the animation as plain text, followed by the usual report', async (t) => {
   const args = ['converge', '--peers', '5', '--updates', '3']
   const [plain, watched] = [await simulate(t, ...args), await simulate(t, ...args, '--watch')]
   const timeless = (text: string): string => text.replace(/^real time .*\n/m, '')
@@ -76,7 +76,7 @@ for (const [args, said] of [
   })
 }
 
-t.test('respawns itself only once, even if the heap limit stays too low', async (t) => {
+t.test('respawns itself with a larger heap only once, even if the heap limit stays too low', async (t) => {
   // The preload script makes a third process exit with code 3, so that a bug can't cause endless respawning.
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()

@@ -34,7 +34,7 @@ t.test('prints a single snapshot with --once, with --json, or without a terminal
   t.match(told.workers, [{ service: 'wordcount', peer: other.name }])
 })
 
-t.test('reports an unreachable peer or a missing token in one line', async (t) => {
+t.test('reports an unreachable peer or a missing access token in one line', async (t) => {
   const peer = await served(t, { http: { token: 'long-secret', private: true } })
   const [absent, stranger, friend] = await Promise.all([
     telepathine(t, ['top', ':1']),
@@ -48,7 +48,7 @@ t.test('reports an unreachable peer or a missing token in one line', async (t) =
 
 const isLinux = process.platform === 'linux'
 
-t.test('in a terminal, updates live, reconnects to its peer, and quits on q', { skip: !isLinux }, async (t) => {
+t.test('in a terminal, the display updates live and reconnects after a peer restart', { skip: !isLinux }, async (t) => {
   const peer = await served(t)
   // The `script` command from util-linux runs its argument in a pseudoterminal.
   const command = `stty rows 20 cols 90; ${process.execPath} --import tsx lib/cli/main.ts top ${peer.name}`

@@ -32,13 +32,13 @@ t.test('derives an app name from its directory and worker file', async (t) => {
   }
 })
 
-t.test('returns text that is not JSON unchanged', async (t) => {
+t.test('jsonOrText() parses valid JSON, and returns any other string unchanged', async (t) => {
   t.strictSame(parseJSONOrString('{"a":[1]}'), { a: [1] })
   t.equal(parseJSONOrString("{'the quick brown fox...'}"), "{'the quick brown fox...'}")
   t.equal(parseJSONOrString('12'), 12)
 })
 
-t.test('checks the bounds of an integer', async (t) => {
+t.test('integerInRange() rejects non-integers and values outside the range', async (t) => {
   t.equal(integerInRange(1, 10)('10'), 10)
   for (const text of ['0', '11', '-1', '1.5', '', 'x', '1e1']) t.throws(() => integerInRange(1, 10)(text), text)
 })

@@ -77,7 +77,7 @@ t.test('rejects invalid values and reports their source', async (t) => {
   await t.rejects(options(t, ['--config', '/nothing/here'], {}), /cannot read the options in \/nothing\/here/)
 })
 
-t.test('a negatable option accepts false, true or a string from the file and the environment', async (t) => {
+t.test('an option with a --no- form accepts false, true or a string from the config file or environment', async (t) => {
   const apps = async (env: NodeJS.ProcessEnv, file?: unknown) =>
     ((await options(t, [], env, file, true)) as { apps: unknown }).apps
   for (const off of ['false', '"FALSE"', '0\r', 'off']) t.equal(await apps({ TELEPATHINE_APPS: off }), false, off)
@@ -91,7 +91,7 @@ t.test('the error for an invalid choice lists the valid choices', async (t) => {
   await t.rejects(options(t, [], {}, { preset: 'x' }, true), /option preset must be one of lan, wan, got "x"$/)
 })
 
-t.test('an option that is off by default accepts false, but needs a value instead of true', async (t) => {
+t.test('a directory option that is off by default accepts false or a path, but not true', async (t) => {
   t.match(await options(t, [], { TELEPATHINE_SAVE: 'false' }, { save: 'dir' }, true), { save: false })
   t.match(await options(t, [], {}, { save: 'dir' }, true), { save: 'dir' })
   await t.rejects(options(t, [], {}, { save: true }, true), /option save must be a value for --save <dir>, or false/)

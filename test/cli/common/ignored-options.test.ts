@@ -66,13 +66,13 @@ t.test('an option causes a warning only if it has no effect', async (t) => {
   for (const [line, expected] of Object.entries(cases)) t.strictSame(await warningsFor(line), expected, line)
 })
 
-t.test('an environment variable causes no warning, but affects the warnings for flags', async (t) => {
+t.test('an ignored environment variable causes no warning, but variables affect which flags are ignored', async (t) => {
   t.strictSame(await warningsFor('peer :0 --no-apps', { TELEPATHINE_QUEUE_NAME: 'a', TELEPATHINE_APP_ENV: 'A' }), [])
   t.strictSame(await warningsFor('peer :0 --queue-name a', { TELEPATHINE_QUEUE: 'nats://a' }), [])
   t.strictSame(await warningsFor('peer :0 --app-env A', { TELEPATHINE_APPS: 'false' }), ['--app-env with --no-apps'])
 })
 
-t.test('a config file causes a warning, unless it is overridden', async (t) => {
+t.test('an ignored option in a config file causes a warning, unless it is overridden elsewhere', async (t) => {
   const shared = await scriptFile(t, '{ "appEnv": ["A"] }', 'json')
   t.strictSame(await warningsFor('peer :0 --no-apps', { TELEPATHINE_CONFIG: shared }), [])
   const file = await scriptFile(t, '{ "appEnv": ["A"], "apps": false, "queueName": "a" }', 'json')

@@ -54,7 +54,7 @@ async function terminate({ child }: Script): Promise<number | null> {
 }
 
 for (const [command, ...args] of [['hear'], ['know'], ['send', 'a', '--job', '--stream']] as const) {
-  t.test(`${command} exits on SIGTERM if its reader has stalled, and reports the loss`, posix, async (t) => {
+  t.test(`the ${command} command exits on SIGTERM even if its stdout is blocked`, posix, async (t) => {
     const address = await mockPeer(t, (_, response) =>
       response.write(`${JSON.stringify({ type: 'chunk', value, data: value })}\n`),
     )
@@ -67,7 +67,7 @@ for (const [command, ...args] of [['hear'], ['know'], ['send', 'a', '--job', '--
 
 const python = { skip: spawnSync('python3', ['-c', 'import pty']).status !== 0 && 'needs Python for a terminal' }
 
-t.test('hear exits on SIGTERM if its terminal has stalled', python, async (t) => {
+t.test('the hear command exits on SIGTERM if its terminal has stopped reading output', python, async (t) => {
   const address = await mockPeer(t, (_, response) => response.write(eventLine))
   const driver = `import os, pty, subprocess, sys
 terminal, output = pty.openpty()
@@ -79,7 +79,7 @@ print(child.wait())`
   t.ok(await script.prints((lines) => lines.includes('1')))
 })
 
-t.test('on a terminal, an error follows the output that preceded it', python, async (t) => {
+t.test('on a terminal, an error message is printed only after all earlier output', python, async (t) => {
   const address = await mockPeer(t, (_, response) => response.end(eventLine))
   const driver = `import os, pty, subprocess, sys
 terminal, output = pty.openpty()
@@ -92,7 +92,7 @@ print('printed', text.count(b'x'), child.kill())`
   t.match(script.stdout, `printed ${value.length} `)
 })
 
-t.test('hear does not read ahead of its terminal, so Ctrl-C leaves little to print', python, async (t) => {
+t.test('the hear command reads events only as fast as its terminal prints them', python, async (t) => {
   const line = `${JSON.stringify({ type: 'say', event: 'a', from: 'b', data: 'x'.repeat(1_000) })}\n`
   const address = await mockPeer(t, (_, response) => response.write(line.repeat(8_000)))
   const driver = `import os, pty, signal, subprocess, sys
@@ -111,7 +111,7 @@ print(child.wait(), rest < 1_000_000)`
   t.equal(script.stdout.trim(), '0 True')
 })
 
-t.test('hear applies backpressure, and accounts for every event', posix, async (t) => {
+t.test('the hear command either prints each event or reports it as missed under backpressure', posix, async (t) => {
   const peer = await served(t)
   const script = new Script(t, main, ['hear', peer.name])
   await until(() => (peer.say('ready'), script.stdout !== ''))
@@ -150,7 +150,7 @@ for (const [command, stallsAt] of [
   ['start', 'GET /apps/a/b'],
   ['stop', 'GET /apps/a/b'],
 ] as const) {
-  t.test(`${command} exits on SIGTERM if its peer stalls at ${stallsAt}`, posix, async (t) => {
+  t.test(`the ${command} command exits on SIGTERM if its peer never responds to ${stallsAt}`, posix, async (t) => {
     const { address, stalled } = await stallingPeer(t, stallsAt)
     const script = new Script(t, main, [command, address, 'a/b', '--timeout', '3600'])
     await stalled
@@ -158,14 +158,14 @@ for (const [command, stallsAt] of [
     t.ok(await script.prints(() => script.stderr.startsWith('telepathine: interrupted')))
   })
 
-  t.test(`${command} respects --timeout if its peer stalls at ${stallsAt}`, async (t) => {
+  t.test(`the ${command} command respects --timeout if its peer never responds to ${stallsAt}`, async (t) => {
     const { address } = await stallingPeer(t, stallsAt)
     const result = await telepathine(t, [command, address, 'a/b', '--timeout', '1'])
     t.match(result, { code: 1, stderr: /no response for 1 s|not done after 1 s/ })
   })
 }
 
-t.test('--answer-timeout does not extend the wait for a rollout', async (t) => {
+t.test('--answer-timeout does not extend how long the stop command waits for an app to stop', async (t) => {
   const { address } = await stallingPeer(t, 'GET /apps/a/b')
   const script = new Script(t, main, ['stop', address, 'a/b', '--timeout', '1', '--answer-timeout', '3600'])
   t.ok(await script.prints(() => /not done after 1 s: \S+ is not responding/.test(script.stderr)))
@@ -180,7 +180,7 @@ t.test('the timeout of an upload is the sum of --answer-timeout and --timeout', 
   await t.rejects(client.request('/deploy', { method: 'POST' }), /no response for 0.1 s/)
 })
 
-t.test('send --wait prints the token if it is interrupted while enqueuing the job', posix, async (t) => {
+t.test('send --wait prints the job ID if it is interrupted while enqueuing the job', posix, async (t) => {
   const address = await mockPeer(t, (_, response) => {
     script.child.kill()
     response.end('{"token":"the-token"}')
@@ -190,14 +190,14 @@ t.test('send --wait prints the token if it is interrupted while enqueuing the jo
   t.match(script.stderr, /interrupted while waiting for job the-token;/)
 })
 
-t.test('a mapper exits on SIGTERM if its reader has stalled', posix, async (t) => {
+t.test('the mapper command exits on SIGTERM if its stdout is blocked', posix, async (t) => {
   const script = new Script(t, main, ['mapper'])
   script.child.stdin?.write(`void process.stdout.write('x'.repeat(${value.length}))\n`)
   await stallReader(script)
   t.equal(await terminate(script), 1)
 })
 
-t.test('a mapper exits on SIGTERM if its agent never responds', posix, async (t) => {
+t.test('the mapper command exits on SIGTERM if an agent never responds to its request', posix, async (t) => {
   const peer = await served(t)
   const called = deferred()
   class Mute extends Actor {

@@ -58,7 +58,7 @@ async function stopsCleanly(t: Test, { child }: Script): Promise<void> {
 
 for (const command of ['peer', 'ncserver']) {
   for (const state of ['closed', 'full']) {
-    t.test(`${command} survives a ${state} stdout, and warns once`, state === 'full' ? linux : {}, async (t) => {
+    t.test(`the ${command} command survives a ${state} stdout`, state === 'full' ? linux : {}, async (t) => {
       const folder = await socketFolder(t)
       const config = JSON.stringify({ socketdir: folder, connecttonet: false, channels: { control: {} } })
       const args = command === 'peer' ? [':0', '--data', folder] : [await scriptFile(t, config, 'json')]
@@ -92,7 +92,7 @@ t.test('logging resumes once the log file has free space again', linux, async (t
 
 const asyncPipes = { skip: isWindows && 'pipes block on Windows' }
 
-t.test('a stalled reader neither exhausts memory nor prevents shutdown', asyncPipes, async (t) => {
+t.test('an agent with a blocked stdout keeps its buffer bounded and shuts down cleanly', asyncPipes, async (t) => {
   const { script, log } = await loggingAgent(t)
   script.child.stdout?.pause()
   for (let i = 0; i < 20; i++) await log(1 << 20)

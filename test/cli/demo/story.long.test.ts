@@ -4,7 +4,7 @@ import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { isAlive, pidsOf } from '../fixtures/demo.js'
 
-t.test('--stay keeps the cluster running until it is interrupted, and prints how to join it', async (t) => {
+t.test('demo --stay keeps the cluster running until SIGINT, and prints how to join the cluster', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo', '--stay'])
   const isUp = await script.prints(() => script.stdout.includes('From your own program'))
   t.ok(isUp, script.stdout + script.stderr)

@@ -28,7 +28,7 @@ async function warningsAtStart(t: Test, script: Script): Promise<string> {
   return script.stderr
 }
 
-t.test('a peer warns only about the settings in effect, and reports the source of each', async (t) => {
+t.test('a peer warns about suspicious settings unless they are overridden, and names the source of each', async (t) => {
   const config = { network: [], apps: '~/apps', cluster: '${OVERRIDDEN}' }
   const env = { TELEPATHINE_TOKEN: '${SECRET}', TELEPATHINE_CLUSTER: 'one' }
   const stderr = await warningsAtStart(t, await start(t, 'peer', config, env, '--app-env', 'A,B'))
@@ -67,7 +67,7 @@ t.test('a suspicious directory path is still used, with one warning that names i
   t.match(JSON.parse(script.lines[0]!), { type: 'up', persistShared: join(cwd, 'shared\r') })
 })
 
-t.test('a peer prints its absolute persistShared directory, and ignores a path that is overridden', async (t) => {
+t.test('a peer prints the absolute persistShared path, and does not warn about an overridden path', async (t) => {
   const env = { TELEPATHINE_PERSIST_SHARED: '"/overridden"', TELEPATHINE_APPS: '"false"\r' }
   const { cwd, script } = await startIn(t, ['peer', ':0', '--persist-shared', 'shared'], env)
   t.notMatch(await warningsAtStart(t, script), 'part of the path')
@@ -75,7 +75,7 @@ t.test('a peer prints its absolute persistShared directory, and ignores a path t
   t.ok(script.lines.includes(`  saves to:    ${join(cwd, 'shared')}`))
 })
 
-t.test('ncserver warns once about a socketdir with literal quotes', async (t) => {
+t.test('ncserver warns once if its socketdir path contains literal quotes', async (t) => {
   const config = JSON.stringify({ socketdir: '"s"', connecttonet: false, channels: { control: {} } })
   const { script } = await startIn(t, ['ncserver', await scriptFile(t, config, 'json')])
   t.match(await warningsAtStart(t, script), /^[^\n]+\.json: socketdir treats the quotes [^\n]+\n$/)

@@ -9,7 +9,7 @@ import { telepathine } from '../fixtures/run.js'
 t.setTimeout(fileTimeoutMs)
 
 for (const command of program.commands) {
-  t.test(`${command.name()} reveals no secret, wherever it is passed`, async (t) => {
+  t.test(`the ${command.name()} command never prints a secret, wherever the secret is passed`, async (t) => {
     const args = [command.name(), String(firstSeed), await socketFolder(t)]
     const script = new Script(t, 'test/cli/fixtures/misplace-all.ts', args)
     script.child.stdin?.end()

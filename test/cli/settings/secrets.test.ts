@@ -44,7 +44,7 @@ t.test('parsing never reveals a secret from an argument, option, variable or con
   t.same(leaks, [])
 })
 
-t.test('redacts a secret in any format if its context in the command line identifies it', async (t) => {
+t.test('redacts a value of any format if its position in the command line shows that it is a secret', async (t) => {
   const parse = parser(t)
   const cases: [string[], string][] = [
     [['members', ':1111', '--tokn=hunter-one'], "unknown option '--tokn=…'"],
@@ -71,7 +71,7 @@ t.test('errors still show invalid values that are not secrets', async (t) => {
   t.match(await parse({ args: ['peer', ':0', '--graec=25'] }), "unknown option '--graec=25'")
 })
 
-t.test('a hint does not redact a page cursor that looks like a key', async (t) => {
+t.test('a pagination cursor in a hint is not redacted, even if it looks like a secret key', async (t) => {
   const hint = `add --from=${Buffer.from('customer 1001 of the northern region').toString('base64url')}`
   await parser(t)({ args: ['entities', ':1111', 'name', hint.slice(4, 24)] })
   t.equal(await stderrOf(() => warn(hint)), `telepathine: ${hint}\n`)

@@ -133,7 +133,7 @@ t.test('shows service totals and active suspicions, and lists failed apps first'
   t.notMatch(text, /d:1/)
 })
 
-t.test('the output always fits the rows and columns', async () => {
+t.test('the output never exceeds the terminal height or contains control characters', async () => {
   const hostile = '\u001b[2J\u202e漢字\n\r\u0000'
   assertProperty(
     fc.property(
@@ -179,7 +179,7 @@ t.test('the output always fits the rows and columns', async () => {
   )
 })
 
-t.test('counts and scrolls the rows that do not fit, while recent events stay visible', async (t) => {
+t.test('rows that do not fit are counted and can be scrolled to, while recent events stay visible', async (t) => {
   const mirror = mirrorOf({
     peers: Array.from({ length: 100 }, (_, i) => peer(`p${String(i).padStart(2, '0')}:1`)),
     workers: [worker('s', 'p00:1')],

@@ -84,7 +84,7 @@ t.test('clips output to the terminal size, and reports a resize', async (t) => {
   as.close()
 })
 
-t.test('a slow terminal receives only the latest content', async (t) => {
+t.test('while the terminal applies backpressure, intermediate frames are skipped', async (t) => {
   const { output, as } = terminal()
   as.open()
   output.takes = false

@@ -22,7 +22,7 @@ t.test('a small cluster gets numbered cells, and captions show the elapsed time'
   ])
 })
 
-t.test('1,000 peers each get a cell at 80×24, even with gauges or a partition', async (t) => {
+t.test('an 80×24 terminal shows one cell for each of 1,000 peers, even with gauges or a partition', async (t) => {
   const { states, groups } = madeUpFilm(1_000)
   const more = { states: [...states, ...['a', 'b', 'c'].map((label) => ({ glyph: '?', tone: 'dim' as const, label }))] }
   const gauges = [0, 1, 2, 3].map((peer) => ({ peer, label: 'phi', max: 8, decimals: 1, samples: [[9, 4] as const] }))
@@ -45,7 +45,7 @@ t.test('1,000 peers each get a cell at 80×24, even with gauges or a partition',
   }
 })
 
-t.test('a cell that represents several peers shows the rarest state', async (t) => {
+t.test('a cell that represents several peers shows the state that is rarest', async (t) => {
   const text = frame(madeUpFilm(5_000)).join('\n')
   t.match(text, /^ ·●+$/m)
   t.match(text, /each cell represents \d peers/)

@@ -2,7 +2,7 @@ import { getEventListeners } from 'node:events'
 import t from 'tap'
 import { queuedCrew } from '../../work/fixtures/simulated.js'
 
-t.test('all pending operations share one listener per abort signal, and settle when it aborts', async (t) => {
+t.test('operations that share an abort signal add one listener to it, and all settle when it aborts', async (t) => {
   const { crew, sim, queue } = await queuedCrew(1)
   const [peer, work] = [crew.peer(0), crew.work(0)]
   const token = await crew.value(work.enqueue('unserved'))

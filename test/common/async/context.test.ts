@@ -13,7 +13,7 @@ t.test("outsideRequest() hides the caller's async context, even after an await, 
   })
 })
 
-t.test('a store entered in one outsideRequest() call does not leak into the next', async (t) => {
+t.test('an AsyncLocalStorage store entered in one outsideRequest() call does not leak into the next', async (t) => {
   outsideRequest(() => tenant.enterWith('red'))
   t.strictSame([outsideRequest(read), read()], [undefined, undefined])
 })

@@ -24,7 +24,7 @@ t.test('the retry delay doubles up to its maximum, until the operation succeeds'
   )
 })
 
-t.test('a policy that throws ends the retries without another delay', async (t) => {
+t.test('retry() rejects without another delay if onError throws', async (t) => {
   const policy = policyOf((cause) => {
     throw new Error('given up', { cause })
   })

@@ -19,21 +19,21 @@ function holders(semaphore: Semaphore, weights: number[]) {
   return { begun, gates, end, outcomes: Promise.allSettled(runs) }
 }
 
-t.test('a semaphore admits a limited number of holders, in FIFO order', async (t) => {
+t.test('a semaphore runs at most maxHolders tasks concurrently, in FIFO order', async (t) => {
   const { begun, end } = holders(new Semaphore({ maxHolders: 2 }), [0, 0, 0, 0])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(1), [0, 1, 2])
   t.strictSame(await end(0), [0, 1, 2, 3])
 })
 
-t.test('a semaphore admits any weight while below its limit, and then blocks later callers', async (t) => {
+t.test('a task of any weight can start while the total is below maxWeight, but later tasks then wait', async (t) => {
   const { begun, end } = holders(new Semaphore({ maxWeight: 10 }), [9, 500, 4, 6, 1])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(0), [0, 1])
   t.strictSame(await end(1), [0, 1, 2, 3])
 })
 
-t.test('a failed holder and rejected waiters leave the semaphore idle', async (t) => {
+t.test('a semaphore is idle once its waiting tasks have been rejected and its running task has failed', async (t) => {
   const semaphore = new Semaphore({ maxHolders: 1 })
   const { begun, gates, outcomes } = holders(semaphore, [1, 1])
   semaphore.rejectWaiting('outage')

@@ -3,7 +3,7 @@ import { TimeLimit } from '../../../lib/common/async/time-limit.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 
-t.test('the earliest deadline wins, even for a wait that is already in progress', async (t) => {
+t.test('shorten() only moves the deadline earlier, and also applies to wait() calls in progress', async (t) => {
   const sim = new Simulation({ peers: 1 })
   const limit = new TimeLimit(getPeerPort(sim.peers[0]).clock)
   const beganAt = sim.now()

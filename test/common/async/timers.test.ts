@@ -10,7 +10,7 @@ t.test('a repeating timer can be cancelled from its own callback', async (t) => 
   t.strictSame([timers.fire(), timers.fire(), runs, timers.size], [10, 10, 2, 0])
 })
 
-t.test('a timer keeps the process alive only on request, and only until it is cancelled', async (t) => {
+t.test("only a ref'd timer keeps the process alive, and only until it is cancelled", async (t) => {
   const alive = () => process.getActiveResourcesInfo().filter((name) => name === 'Timeout').length
   const before = alive()
   const cancels = [systemClock, createRefTimers(systemClock), refSystemTimers].map((timers) =>

@@ -16,7 +16,7 @@ t.test('sleep() supports durations longer than the maximum delay of a single tim
   t.equal(hasEnded, true)
 })
 
-t.test('within() settles on a result, error, timeout or abort, and removes its timer and listener', async (t) => {
+t.test('raceTimeout() settles on a result, error, timeout or abort, and removes its timer and listener', async (t) => {
   for (const [end, expected] of [
     ['result', 7],
     ['error', 'no'],

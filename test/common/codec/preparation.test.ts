@@ -92,7 +92,7 @@ t.test('the decoder reads any value that the encoder accepts', async () => {
   )
 })
 
-t.test('an object referenced several times is checked at its deepest position', async (t) => {
+t.test('the nesting limit applies to the deepest occurrence of an object with several references', async (t) => {
   const shared = nest(60, wrappers.array, 'x'.repeat(5_000))
   t.ok(roundTrip([shared, shared, nest(39, wrappers.array, shared)]))
   t.throws(() => roundTrip([shared, shared, nest(40, wrappers.array, shared)]), { code: 'ERR_VALUE' })
@@ -147,7 +147,7 @@ t.test('many references to one large value are rejected before encoding', async 
   t.throws(() => encodeValue(Object.assign([], { length: 2 ** 32 - 1 }), 2 ** 30), early)
 })
 
-t.test('a value that doubles at each level is rejected without a full traversal', async (t) => {
+t.test('an exponentially large value with shared references is rejected without a full traversal', async (t) => {
   const doubles: readonly ((inner: unknown) => unknown)[] = [
     (inner) => [inner, inner],
     (inner) => ({ a: inner, b: inner }),

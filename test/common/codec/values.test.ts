@@ -101,7 +101,7 @@ t.test('a string keeps its leading U+FEFF, regardless of its length or position'
   }
 })
 
-t.test("a leading U+FEFF is also kept without the decoder's native addon, as in the package", async (t) => {
+t.test("a leading U+FEFF is also kept without the decoder's native addon, as in the published package", async (t) => {
   const codec = import.meta.resolve('../../../lib/common/codec/values.js')
   const program = `import { decodeValue, encodeValue } from '${codec}'
     const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
@@ -146,7 +146,7 @@ t.test('encoding a Map leaves the original unchanged', async (t) => {
   t.ok(value.map instanceof Map)
 })
 
-t.test('objects with toJSON() decode as its result, and class instances as plain objects', async (t) => {
+t.test('an object with toJSON() is encoded as its result, and a class instance as a plain object', async (t) => {
   class Point {
     x = 1
   }
@@ -172,7 +172,7 @@ t.test('a toJSON property that is not a function is treated as data, in any kind
   }
 })
 
-t.test('a value that cannot be encoded throws an error with the path to it', async (t) => {
+t.test('the error for a value that cannot be encoded gives the path of the offending property', async (t) => {
   const loop: { self?: unknown } = {}
   loop.self = loop
   const refused: [unknown, RegExp][] = [
@@ -226,7 +226,7 @@ t.test('a key named __proto__ does not pollute prototypes', async (t) => {
   t.equal(value['polluted'], undefined)
 })
 
-t.test('rejects wrong lengths, deep nesting, unknown extensions and trailing bytes', async (t) => {
+t.test('the decoder rejects wrong lengths, deep nesting, unknown extensions and trailing bytes', async (t) => {
   const hostile = [
     [],
     [0xc1],

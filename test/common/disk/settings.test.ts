@@ -58,13 +58,13 @@ t.test('errors for invalid settings give the file and, where possible, the line 
   await t.rejects(readSettings(`${file}.not`), { code: 'ENOENT' })
 })
 
-t.test('ignores encoding errors outside the requested part of the file', async (t) => {
+t.test('encoding errors outside the requested part of a settings file are ignored', async (t) => {
   const file = join(t.testdir(), 'package.json')
   await writeFile(file, latin1('{ "author": "Jürgen", "wanted": 7 }'))
   t.equal(await readSettings(file, (content) => (content as { wanted: number }).wanted), 7)
 })
 
-t.test('treats a single backslash in a pattern or path as a literal, and warns with the line number', async (t) => {
+t.test('a single backslash in a regex or Windows path is read literally, with a warning', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const { raw } = String
   for (const meant of [
@@ -98,7 +98,7 @@ t.test('reads valid escapes and numbers as JSON does, without a warning', async 
   t.strictSame(await captureWarnings(async () => t.strictSame(await readSettings(file), content)), [])
 })
 
-t.test('reads an overlong integer as a string, with a warning that does not reveal it', async (t) => {
+t.test('an integer with too many digits is read as a string, with a warning that omits its value', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const token = '12345678901234567890'
   await writeFile(file, `{ "token": ${token} }`)
@@ -107,7 +107,7 @@ t.test('reads an overlong integer as a string, with a warning that does not reve
   ])
 })
 
-t.test('reads network and cluster as earlier releases do, so that an upgraded peer still joins', async (t) => {
+t.test('the network and cluster settings are parsed as in earlier releases', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const { raw } = String
   for (const [written, read] of [

@@ -152,7 +152,7 @@ for (const { version, commit } of releases) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`runs the jobs and finds the outcomes that release ${version} stored in a directory`, async (t) => {
+  t.test(`runs the jobs and reads the results in a file queue written by release ${version}`, async (t) => {
     const folder = t.testdir()
     await extract({ file: join(written, commit.slice(0, 7), 'queue.tar.gz'), cwd: folder })
     const additions = commit === firstRelease.commit ? 'absent' : 'used'
@@ -174,7 +174,7 @@ for (const { version, commit } of releases.filter(isLater)) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} runs jobs that the current code stored in a directory`, async (t) => {
+  t.test(`release ${version} runs the jobs in a file queue written by the current code`, async (t) => {
     const folder = t.testdir()
     const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
     const sources = join(import.meta.dirname, '../../../lib')

@@ -54,7 +54,7 @@ t.test('an app store from a newer release is rejected, and nothing in it is remo
   }
 })
 
-t.test('an invalid format is rejected without echoing an invalid release string', async (t) => {
+t.test("the error for an invalid format version omits the file's release field if that is also invalid", async (t) => {
   const remedy = /got "x": use the release of telepathine that wrote it$/
   t.throws(() => checkFormat('orders', 'a', { format: 'x', release: '\u001b[31m' }), { message: remedy })
   for (const content of [undefined, null, 7, {}, [], currentFormat('orders')]) checkFormat('orders', 'a', content)
@@ -89,7 +89,7 @@ t.test('a failed write is reported once with its path, and retried until it succ
   t.notOk(existsSync(path), 'a file that was closed is left alone')
 })
 
-t.test('persistShared format 1 loads with its values, writers, expiry times and tombstones', async (t) => {
+t.test('persistShared data in format 1 is loaded with its values, writers, expiry times and deletions', async (t) => {
   const disks = new Disks(t)
   await cp(join(writtenShared, '1'), disks.path('a'), { recursive: true })
   disks.wallErrorMs = Date.UTC(2027, 0, 10) - Date.now()

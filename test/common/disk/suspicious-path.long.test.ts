@@ -58,7 +58,7 @@ const settings: Record<string, (path: string, peer: Telepathine) => unknown> = {
 }
 
 for (const [name, open] of Object.entries(settings)) {
-  t.test(`even without a logger, ${name} warns once about a suspicious path but not a normal one`, async (t) => {
+  t.test(`${name} causes one process warning for a suspicious path, and none for a normal path`, async (t) => {
     await enterNewDirectory(t)
     for (const path of ['"/x"', 'x\r', 'file:x', "kid's x"]) {
       mkdirSync(path, { recursive: true, mode: 0o700 })
@@ -86,7 +86,7 @@ t.test('file URLs with unusual names cause no warning', async (t) => {
   t.same(warnings, [])
 })
 
-t.test('a peer resolves its directory on creation, logs it, and uses it even if it looks wrong', async (t) => {
+t.test('persistShared is resolved when the peer is created, and is used even if it looks suspicious', async (t) => {
   const first = await enterNewDirectory(t)
   const lines = { warn: [] as string[], info: [] as string[] }
   const logger = { warn: (line: string) => lines.warn.push(line), info: (line: string) => lines.info.push(line) }

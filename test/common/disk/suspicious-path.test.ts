@@ -52,6 +52,6 @@ t.test('the warning redacts a secret that was passed as a path', async (t) => {
   t.notMatch(warningFor(`"${'0123456789abcdef'.repeat(2)}"`), 'abcdef')
 })
 
-t.test('the fields that other peers can see do not contain the path', async (t) => {
+t.test('the parts of a path warning that are shared with other peers do not contain the path', async (t) => {
   t.notMatch(JSON.stringify({ ...getPathWarning('option data', '"/private"'), detail: '' }), 'private')
 })

@@ -7,7 +7,7 @@ import { overrideChecks } from '../../fixtures/checks.js'
 const isOverwritten = (bytes: BorrowedBytes): boolean => Array.from(bytes).every((byte) => byte === 0xc1)
 const values = [{ a: 1 }, 'x'.repeat(100), 'x'.repeat(3_000)]
 
-t.test('in self-check mode, borrowed encoder bytes are overwritten on the next use or after an await', async (t) => {
+t.test("in self-check mode, encodeValue()'s result is overwritten by the next call or after an await", async (t) => {
   overrideChecks(t, true)
   for (const value of values) {
     // @ts-expect-error borrowed bytes cannot be kept as owned ones
@@ -20,7 +20,7 @@ t.test('in self-check mode, borrowed encoder bytes are overwritten on the next u
   }
 })
 
-t.test('in self-check mode, a writer overwrites borrowed bytes on the next lend()', async (t) => {
+t.test('in self-check mode, the bytes returned by Writer.lend() are overwritten by its next call', async (t) => {
   overrideChecks(t, true)
   const writer = new Writer()
   writer.text('a longer text')
@@ -32,19 +32,16 @@ t.test('in self-check mode, a writer overwrites borrowed bytes on the next lend(
 
 for (const isOn of [false, true]) {
   for (const maxScratchBytes of [1_024, 8_192, 1 << 20]) {
-    t.test(
-      `owned bytes stay valid (self-checks: ${isOn}, scratch buffer limit: ${maxScratchBytes} bytes)`,
-      async (t) => {
-        overrideChecks(t, isOn, { maxScratchBytes })
-        const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
-        const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))
-        await Promise.resolve()
-        t.strictSame(
-          owned.map((bytes) => decodeValue(bytes)),
-          all,
-        )
-      },
-    )
+    t.test(`owned bytes stay valid (self-checks: ${isOn}, scratch limit: ${maxScratchBytes} bytes)`, async (t) => {
+      overrideChecks(t, isOn, { maxScratchBytes })
+      const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
+      const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))
+      await Promise.resolve()
+      t.strictSame(
+        owned.map((bytes) => decodeValue(bytes)),
+        all,
+      )
+    })
   }
 }
 

@@ -45,7 +45,7 @@ t.test('forked generators are independent of their parent and of each other', as
   t.not(seededRandom(1).fork('y').unit(), seededRandom(1).fork('x').unit())
 })
 
-t.test('happens() follows its probability: never for 0, and always for 1', async (t) => {
+t.test('randomChance() returns true with the given probability: never for 0, and always for 1', async (t) => {
   const random = seededRandom(3)
   for (let i = 0; i < 100; i++) {
     assert.equal(randomChance(random, 0), false)

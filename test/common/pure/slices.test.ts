@@ -9,7 +9,7 @@ function* counting(done: string[], name: string, count: number): Steps {
   }
 }
 
-t.test('a small task runs immediately, and a large one runs in slices before the next task starts', async (t) => {
+t.test('a small task runs immediately, and a large one finishes in time slices before the next starts', async (t) => {
   overrideChecks(t, true, { sliceSteps: 3 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.add(counting(done, 'a', 1))
@@ -25,7 +25,7 @@ t.test('a small task runs immediately, and a large one runs in slices before the
   t.strictSame([done, slices.isIdle], [['c2', 'c3'], true])
 })
 
-t.test('work does not pile up even if more than one slice of it arrives per event loop iteration', async (t) => {
+t.test('tasks do not pile up even if each event loop iteration adds more than one slice of work', async (t) => {
   overrideChecks(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.add(counting(done, 'a', 20))
@@ -36,7 +36,7 @@ t.test('work does not pile up even if more than one slice of it arrives per even
   t.strictSame([done.length, done.indexOf('later'), slices.isIdle], [70, 20, true])
 })
 
-t.test('input received before a task was added does not enlarge its slices', async (t) => {
+t.test('extendNextSlice() has no effect on a task that is added afterwards', async (t) => {
   overrideChecks(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
   slices.extendNextSlice(100)
@@ -45,7 +45,7 @@ t.test('input received before a task was added does not enlarge its slices', asy
   t.equal(done.length, 4)
 })
 
-t.test('a step with a long key costs several steps, and keys charged outside a step cost nothing', async (t) => {
+t.test("a step that processes a long key uses more of the slice's budget than one with a short key", async (t) => {
   overrideChecks(t, true, { sliceSteps: 8 })
   const doneInOneSlice = (keyBytes: number): number => {
     let done = 0

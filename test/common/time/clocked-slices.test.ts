@@ -20,7 +20,7 @@ function sample() {
   return { slices, done, counts }
 }
 
-t.test('steps run in order, one slice per event loop iteration, starting with the next', async (t) => {
+t.test('steps run in order, in one batch per event loop iteration, and never synchronously', async (t) => {
   const { slices, done, counts } = sample()
   slices.addEach(all.slice(0, 300), (i) => done.push(i))
   for (const i of all.slice(300)) slices.add(() => done.push(i))

@@ -45,7 +45,7 @@ function newDeadlines(onDue: (item: Item) => void) {
   return { clock, deadlines: new Deadlines<Item>(clock as unknown as Clock, onDue) }
 }
 
-t.test('each item is reported once when it is due, earliest first, unless it was removed', async () => {
+t.test('the callback runs once for each item that is due, earliest first, unless the item was removed', async () => {
   const step = fc.oneof(
     fc.record({ add: fc.nat(5_000) }),
     fc.record({ remove: fc.nat(50) }),
@@ -87,7 +87,7 @@ t.test('an item without a deadline starts no timer', async (t) => {
   t.equal(clock.timers.size, 0)
 })
 
-t.test("a due item is not reported if an earlier item's callback removes it", async (t) => {
+t.test("the callback does not run for a due item if an earlier item's callback removes it", async (t) => {
   const second = new Item(2)
   const reported: Item[] = []
   const { clock, deadlines } = newDeadlines((item) => {

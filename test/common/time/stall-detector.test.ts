@@ -2,7 +2,7 @@ import t from 'tap'
 import { TimerCoalescer } from '../../../lib/common/time/timer-coalescer.js'
 import { StallDetector } from '../../../lib/common/time/stall-detector.js'
 
-t.test('stall recovery finishes even if the process stalls again before every timer', async (t) => {
+t.test('recovery() resolves even if the process stalls again before every timer', async (t) => {
   let now = 0
   let due = (): void => undefined
   const after = (_: number, run: () => void) => {

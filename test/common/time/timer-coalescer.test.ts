@@ -29,7 +29,7 @@ function setUp() {
   return { pulse, seen, repeat, pass, timersSet: () => timersSet }
 }
 
-t.test('timers piggyback on heartbeats instead of causing their own wake-ups', async (t) => {
+t.test('timers run when a heartbeat wakes the process, instead of causing additional wake-ups', async (t) => {
   for (const beatEveryMs of [475, 500, 525]) {
     const { seen, repeat, pass } = setUp()
     repeat(1_000)
@@ -39,7 +39,7 @@ t.test('timers piggyback on heartbeats instead of causing their own wake-ups', a
   }
 })
 
-t.test('a timer still fires without heartbeats, and only slightly early with frequent ones', async (t) => {
+t.test('a timer fires slightly late without heartbeats, and slightly early with frequent heartbeats', async (t) => {
   for (const [beatEveryMs, ranAt] of [
     [Infinity, 1_280],
     [1, 720],

@@ -20,7 +20,7 @@ t.test('a cron expression follows its time zone through both daylight saving tim
   t.strictSame(await next('0 3 * * *', undefined, spring, 1), ['2026-03-29T03:00'], 'UTC on every machine')
 })
 
-t.test('an interval is aligned to the same times in every process, and a date fires once', async (t) => {
+t.test('an interval schedule fires at multiples of its interval, and a date schedule fires once', async (t) => {
   const from = '2026-01-01T00:00:30Z'
   t.strictSame(await next(60_000, undefined, from, 2), ['2026-01-01T00:01', '2026-01-01T00:02'])
   t.strictSame(await next(new Date('2026-02-01T00:00Z'), undefined, from, 2), ['2026-02-01T00:00'])

@@ -19,7 +19,7 @@ function update(
 
 const three = ['a:1', 'b:1', 'c:1'].map((name) => peer(name))
 
-t.test('a healthy cluster or a lone peer is good, unless a seed rejected the lone peer', async (t) => {
+t.test('a healthy cluster or a lone peer is reported as good, unless a seed has rejected the lone peer', async (t) => {
   t.match(diagnose('a:1', three, []), { level: 'good', lines: ['3 of 3 peers alive, no suspicions.'] })
   const { level } = diagnose('a:1', [...three, peer('d:1', 'left')], [update('b:1', 'c:1', 'suspect', false)])
   t.equal(level, 'good', 'peers that left and refuted suspicions are no problem')
@@ -50,7 +50,7 @@ t.test('suspicions that were refuted are not reported', async (t) => {
   t.strictSame(diagnose('a:1', peers, refuted).lines, ['c:1 is suspected by this peer.'])
 })
 
-t.test('suspicions name the suspect and the observers', async (t) => {
+t.test('a suspicion message names the suspected peer and the peers that suspect it', async (t) => {
   const peers = [peer('a:1'), peer('b:1'), peer('c:1', 'suspect')]
   t.match(diagnose('a:1', peers, [update('a:1', 'c:1'), update('b:1', 'c:1')]), {
     level: 'warn',
@@ -64,7 +64,7 @@ t.test('suspicions name the suspect and the observers', async (t) => {
   t.equal(diagnose('a:1', [...three, ...many], []).lines.at(-1), '2 more peers are suspected.')
 })
 
-t.test('an unresponsive connection causes a warning with the peer and the time', async (t) => {
+t.test('the warning for an unresponsive connection names the peer and when it stopped responding', async (t) => {
   const [a, b] = [peer('a:1'), { ...peer('b:1'), muteSince: Date.UTC(2030, 0, 1, 12, 0, 7) }]
   const { level, lines } = diagnose('a:1', [a, b], [])
   t.equal(level, 'warn')
@@ -72,7 +72,7 @@ t.test('an unresponsive connection causes a warning with the peer and the time',
   t.notMatch(diagnose('a:1', [a, { ...b, state: 'dead' }], []).lines.join(), 'responded')
 })
 
-t.test('lists dead peers, and points out a shared host or time of failure', async (t) => {
+t.test('lists dead peers, and points out if they share a host or failed at the same time', async (t) => {
   const alive = Array.from({ length: 20 }, (_, i) => peer(`10.0.1.${i}:1`))
   const one = diagnose('10.0.1.0:1', [...alive, peer('10.0.2.1:1', 'dead')], [])
   t.strictSame(one, { level: 'bad', lines: ['1 of 21 peers dead: 10.0.2.1:1.'] })
@@ -103,7 +103,7 @@ t.test('messages escape invisible characters in names', async (t) => {
   t.match(diagnose('a:1', [...three, peer('\u202e\n:1', 'dead')], []).lines[0], String.raw`\u{202e}\u{a}:1`)
 })
 
-t.test('names are shortened to the port if all peers share a host', async (t) => {
+t.test('peer names are shortened to the port if all peers share a host', async (t) => {
   t.equal(createNameShortener(['127.0.0.1:1', '127.0.0.1:2'])('127.0.0.1:2'), ':2')
   t.equal(createNameShortener(['[::1]:1', '[::1]:2'])('[::1]:2'), ':2')
   t.equal(createNameShortener(['10.0.0.1:1', '10.0.0.2:1'])('10.0.0.2:1'), '10.0.0.2:1')

@@ -44,7 +44,7 @@ t.test("a detached call can call back into its own entity, and outlive the metho
   t.equal(await cluster.until(later!), 'done')
 })
 
-t.test('one key can use all of maxPending without blocking other keys', async (t) => {
+t.test('an entity with maxPending pending calls does not block calls to other entities', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, work: { maxPending: 30 } })
   const entities = cluster.at(0)
   const full = Promise.all(keysOf(30).map(() => entities.get('full').add(100)))

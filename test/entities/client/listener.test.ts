@@ -3,7 +3,7 @@ import { defineEntity } from '../../../lib/entities/index.js'
 import { getGroupNames } from '../../../lib/entities/store/formats.js'
 import { Cluster, counter } from '../fixtures/cluster.js'
 
-t.test("a listener gets only its key's events, and is told when the entity moves", async (t) => {
+t.test("a listener gets only its entity's events, and onMissed is called when the entity moves", async (t) => {
   const cluster = await Cluster.of(counter)
   cluster.options = { entities: { host: false } }
   const { entities, work } = cluster.add()
@@ -21,7 +21,7 @@ t.test("a listener gets only its key's events, and is told when the entity moves
   t.strictSame(heard, [1, 2, 'missed', 3, 'missed', 4, 'end'])
 })
 
-t.test('a previous owner cannot store a change that a connected listener would miss', async (t) => {
+t.test("once a listener has connected, a late write by the entity's previous owner is rejected", async (t) => {
   const cluster = await Cluster.of(counter)
   const values = cluster.queue.engine.values!
   const { states } = getGroupNames('counter')
@@ -39,7 +39,7 @@ t.test('a previous owner cannot store a change that a connected listener would m
   t.strictSame(heard, [2, 3])
 })
 
-t.test('a listener stops on its signal or on return(), even before it has connected', async (t) => {
+t.test('a listener stops when its signal is aborted or return() is called, even before it has connected', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   const controller = new AbortController()
@@ -58,7 +58,7 @@ t.test('a listener stops on its signal or on return(), even before it has connec
   t.equal(entities.stats.listeners, 0)
 })
 
-t.test('an entity can emit from a timer, and a listener that lags too far misses events', async (t) => {
+t.test('a listener that falls too far behind skips events, then receives new ones again', async (t) => {
   const cluster = await Cluster.of(
     ({ sleep }) =>
       defineEntity('feed', {

@@ -4,7 +4,7 @@ import type { Placement } from '../../../lib/entities/placement.js'
 import type { PeerPort } from '../../../lib/peer/port.js'
 import type { Caller } from '../../../lib/work/client/caller.js'
 
-t.test('calls that waited for a route resume before new calls can use it', async (t) => {
+t.test("calls that waited for a shard's owner to be found run before newer calls", async (t) => {
   const port = { clock: { now: () => 0, after: () => () => undefined } } as unknown as PeerPort
   const caller = { request: async () => 7 } as unknown as Caller
   const placement = { getAssignedHost: () => 'owner', isHost: () => true } as unknown as Placement

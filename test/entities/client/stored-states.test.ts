@@ -46,7 +46,7 @@ for (const hasQueue of [true, false]) {
     t.strictSame(await cluster.until(entities.read('tea', { timeout: 100 })), stored)
   })
 
-  t.test(`delete() runs in call order, and closes but never opens the entity (queue: ${hasQueue})`, async (t) => {
+  t.test(`delete() runs in order with other calls, and never opens the entity (queue: ${hasQueue})`, async (t) => {
     let isBroken = false
     const define = ({ note, sleep }: Place) =>
       defineEntity('log', {
@@ -71,7 +71,7 @@ for (const hasQueue of [true, false]) {
   })
 }
 
-t.test('invalid arguments, a queue outage, missing hosts and shutdown each have their own error', async (t) => {
+t.test('keys(), read() and delete() reject with a distinct error code for each kind of failure', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   for (const options of [{ limit: 0 }, { limit: 1_001 }, { from: '' }, { from: 'key 1' }, { from: 5 as never }]) {

@@ -73,7 +73,7 @@ t.test('a call cycle fails immediately, and a deadlock between two call chains t
   t.match(await cluster.until(Promise.allSettled(crossed)), [{ value: 'arrived' }, { reason: { code: 'ERR_TIMEOUT' } }])
 })
 
-t.test('enforces maxWaiting and maxOpen', async (t) => {
+t.test('calls are rejected once the maxWaiting or maxOpen limit is reached', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { maxWaiting: 2, maxOpen: 2 } })
   const entities = cluster.at(0)
   const outcomes = await cluster.until(Promise.allSettled(keysOf(4).map(() => entities.get('a').add(10))))
@@ -84,7 +84,7 @@ t.test('enforces maxWaiting and maxOpen', async (t) => {
   t.match(await cluster.failure(entities.get('c').read()), full)
 })
 
-t.test('hooks can change the state; an error in open fails one call, and one in close is emitted', async (t) => {
+t.test('an error in the open hook fails one call, whereas one in the close hook is emitted as an event', async (t) => {
   let failures = 1
   const cluster = await Cluster.of(
     ({ note, sleep }) =>
@@ -163,7 +163,7 @@ t.test("a finished method's async context does not retain the state or its event
   t.strictSame(held, [undefined, undefined])
 })
 
-t.test("sheds a method's expiring backlog as not executed, without shedding other methods", async (t) => {
+t.test("an overloaded method's backlog is rejected early, without affecting other methods", async (t) => {
   let [isDown, runs] = [true, 0]
   const cluster = await Cluster.of(
     ({ sleep }) =>
@@ -198,7 +198,7 @@ t.test("sheds a method's expiring backlog as not executed, without shedding othe
   t.ok(errorsOf(1).filter(isShed).length < 5, 'a call of another method is refused only at its deadline')
 })
 
-t.test('one timed-out call does not cause the calls behind it to be shed', async (t) => {
+t.test('one timed-out call does not trigger load shedding for the calls queued behind it', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const stub = cluster.at(0).get('a', { timeout: 1_000 })
   const slow = Promise.allSettled([stub.add(1_200)])
@@ -207,7 +207,7 @@ t.test('one timed-out call does not cause the calls behind it to be shed', async
   t.match(await slow, [{ reason: { code: 'ERR_TIMEOUT' } }])
 })
 
-t.test('a key whose arguments fill maxHeldBytes does not block calls to other keys', async (t) => {
+t.test('an entity whose queued arguments reach maxHeldBytes does not block calls to other entities', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, work: { maxHeldBytes: 100_000 } })
   const burst = (key: string, count: number) => {
     const add = cluster.at(0).get(key).add as (ms: number, load: string) => Promise<number>

@@ -6,7 +6,7 @@ import { Cluster, counter, keysOf, type Place } from '../fixtures/cluster.js'
 
 const keys = keysOf(400)
 
-long('reopening keepOpen entities on a slow engine repeats no listing and starves no call', async (t) => {
+long('reopening many keepOpen entities on a slow engine does not starve other calls or repeat queries', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { leaseMS: 1_000 } })
   await cluster.until(Promise.all(keys.map((key) => cluster.at(0).get(key).keep(true))))
   const peer = cluster.sim.restart(0)
@@ -50,7 +50,7 @@ t.test('hung open hooks do not keep other keepOpen entities from reopening', asy
   t.strictSame(cluster.log, ['tea'])
 })
 
-t.test('turning keepOpen off or deleting the entity leaves nothing for the next host to reopen', async (t) => {
+t.test('the next host does not reopen an entity that was deleted or had keepOpen turned off', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const entities = cluster.at(0)
   const few = keys.slice(0, 4)

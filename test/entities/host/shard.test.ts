@@ -77,7 +77,7 @@ const stops: Record<string, (member: Member<unknown>) => Promise<unknown>> = {
 }
 
 for (const [name, stop] of Object.entries(stops)) {
-  t.test(`without a queue, ${name} hands off states despite a hung method and close hook`, async (t) => {
+  t.test(`without a queue, ${name} hands off entity states even if a method and a close hook hang`, async (t) => {
     const hang = () => new Promise<never>(() => undefined)
     const define = ({ index }: Place) =>
       defineEntity('stuck', {
@@ -117,7 +117,7 @@ for (const layer of ['work', 'entities'] as const) {
     [5_900, 'saved', []],
     [6_100, 'edited', [/a hook of "doc" was abandoned/]],
   ] as const) {
-    t.test(`a ${hookMs} ms close hook in ${layer}.stop({ grace: 0 }) leaves the state ${state}`, async (t) => {
+    t.test(`with a ${hookMs} ms close hook, ${layer}.stop({ grace: 0 }) stores the "${state}" state`, async (t) => {
       const host = await hostWithHook(hookMs)
       const warnings = await captureWarnings(() => host.cluster.until(host[layer].stop({ grace: 0 })))
       t.equal(warnings.length, warned.length)
@@ -129,7 +129,7 @@ for (const layer of ['work', 'entities'] as const) {
   }
 }
 
-t.test('an abandoned close hook causes a warning, both on peer.stop() and on an idle close', async (t) => {
+t.test('warns if a close hook times out, whether the peer is stopping or the entity is idle', async (t) => {
   const [stopping, idle] = [await hostWithHook(60_000), await hostWithHook(60_000, 1_000)]
   for (const run of [() => stopping.cluster.until(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
     t.match(await captureWarnings(run), [/a hook of "doc" was abandoned/])
@@ -149,13 +149,13 @@ const hookRemedies: Record<string, [stop: (host: HookHost) => Promise<unknown>, 
 }
 
 for (const [name, [stop, remedy]] of Object.entries(hookRemedies)) {
-  t.test(`the warning about an abandoned hook names the limit that applies to ${name}`, async (t) => {
+  t.test(`the warning about a timed-out close hook suggests the right fix for ${name}`, async (t) => {
     const host = await hostWithHook(60_000)
     t.match(await captureWarnings(() => host.cluster.until(stop(host))), [remedy])
   })
 }
 
-t.test('the extra time for hooks does not extend the shutdown wait for a partitioned caller', async (t) => {
+t.test('stop({ grace: 0 }) returns promptly even if a caller is unreachable', async (t) => {
   const { cluster, entities } = await hostWithHook(0)
   cluster.options = { entities: { host: false } }
   const caller = cluster.add()
@@ -168,7 +168,7 @@ t.test('the extra time for hooks does not extend the shutdown wait for a partiti
 })
 
 for (const layer of ['peer', 'work', 'entities'] as const) {
-  t.test(`${layer}.stop({ grace }) warns only if it abandons a method`, async (t) => {
+  t.test(`${layer}.stop({ grace }) warns only if a method is still running when the grace period ends`, async (t) => {
     const warning = 'a method of "counter" was abandoned, so its state change is lost; pass a longer grace to stop()'
     for (const methodMs of [500, 60_000]) {
       const cluster = await Cluster.of(counter, { peers: 1 })
@@ -180,7 +180,7 @@ for (const layer of ['peer', 'work', 'entities'] as const) {
   })
 }
 
-t.test('a method that is abandoned after its timeout causes a warning', async (t) => {
+t.test('warns if a method keeps running long after its call timed out', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).hang())
   t.match(await captureWarnings(() => cluster.sim.run(31_000)), [/a method of "counter" was abandoned.*finish sooner/])
@@ -219,7 +219,7 @@ t.test('work.stop({ grace }) delivers method results to a stalled caller', async
   await t.resolves(cluster.until(pages))
 })
 
-t.test('a steady stream of events to a healthy listener does not use up the grace period', async (t) => {
+t.test('a steady stream of events to a healthy listener does not delay a graceful shutdown', async (t) => {
   const { cluster, sim, peer } = await hostOfFeeds()
   const heard = await cluster.listen(1, 'tea')
   await cluster.until(cluster.at(1).get('tea').publish())

@@ -57,7 +57,7 @@ t.test('every kind of state change is detected and stored, even after many reads
   }
 })
 
-t.test('a call that changes nothing makes no request to the engine', async (t) => {
+t.test('a call that does not change the state succeeds without accessing the queue', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   const stub = cluster.at(0).get('a')
   const value = { at: new Date(5), tags: new Set(['x']), map: new Map([[1, Buffer.from('b')]]), big: 2n ** 70n }
@@ -95,7 +95,7 @@ t.test('an oversized or unserializable state or result fails the call, and chang
   t.equal(await cluster.until(stub.get()), 'empty')
 })
 
-t.test('a key without a state leaves no value in the queue', async (t) => {
+t.test('nothing is stored for an entity that was only read, or was deleted', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   const [a, b, c] = [cluster.at(0).get('a'), cluster.at(0).get('b'), cluster.at(0).get('c')]
   const results = await cluster.until(Promise.all([a.get(), b.set(1), b.remove(), c.set(1), c.renew(), c.get()]))
@@ -104,7 +104,7 @@ t.test('a key without a state leaves no value in the queue', async (t) => {
   t.strictSame([...values.keys()], ['c'])
 })
 
-t.test('a newer version migrates a state once, and an older version rejects it', async (t) => {
+t.test('a newer entity version migrates the stored state once, and an older version then rejects it', async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   await cluster.until(cluster.at(0).get('a').set('old'))
   const deploy = (version: number) => {
@@ -119,7 +119,7 @@ t.test('a newer version migrates a state once, and an older version rejects it',
   }
 })
 
-t.test('migrate can be async, and the state type is inferred from a state(key) function', async (t) => {
+t.test("migrate() can be async, and the state's type is inferred from the state() function", async (t) => {
   const cluster = await Cluster.of(box(), { peers: 1 })
   await cluster.until(cluster.at(0).get('a').set('old'))
   const later = defineEntity('box', {
@@ -146,7 +146,7 @@ t.test('queued changes are batched into few writes, and stay in order', async (t
   t.match(await cluster.until(cluster.at(0).read('tea')), { state: { n: 1_000 } })
 })
 
-t.test('results, errors and events wait for the state write, and fail or are dropped if it fails', async (t) => {
+t.test('results and events are held until the state is stored, and the calls fail if that write fails', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const tea = cluster.at(0).get('tea')
   await cluster.until(tea.add())
@@ -170,7 +170,7 @@ t.test('results, errors and events wait for the state write, and fail or are dro
   t.strictSame(heard, ['missed'])
 })
 
-t.test('limits the size of the results that wait for one write', async (t) => {
+t.test('an entity pauses its calls when too many result bytes are waiting for a state write', async (t) => {
   let runs = 0
   const define = () =>
     defineEntity('large', {
@@ -224,7 +224,7 @@ t.test('changing the state from another async context fails the call, even in sl
   }
 })
 
-t.test("undoing the method's change from another async context also fails the call", async (t) => {
+t.test("the call also fails if a callback in another async context reverts the method's state change", async (t) => {
   const { cluster, stub } = await withCallback()
   for (const [own, code] of [
     ['n = 5', 'n = 1'],
@@ -241,7 +241,7 @@ t.test("undoing the method's change from another async context also fails the ca
   t.match(await cluster.failure(stub.run('delete entity.state.busy', 'entity.state.busy = true')), strayError)
 })
 
-t.test("a callback sees the state without the method's changes, unless it is bound to the call", async (t) => {
+t.test("a callback in another async context sees the method's changes only with AsyncResource.bind()", async (t) => {
   const { cluster, stub } = await withCallback()
   const own = 'entity.state.n++, entity.state.more = 1, entity.state.list.push(2), entity.state.map.get(1).n++'
   t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state', own)), account())
@@ -249,7 +249,7 @@ t.test("a callback sees the state without the method's changes, unless it is bou
   t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
 })
 
-t.test('warns if a callback reads the state without seeing a change that the method made', async (t) => {
+t.test('warns if a callback in another async context reads a state that the method has changed', async (t) => {
   const { cluster, stub } = await withCallback()
   const causes: string[] = []
   getPeerPort(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)

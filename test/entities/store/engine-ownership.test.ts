@@ -49,7 +49,7 @@ t.test('an old owner cannot save once the new owner has loaded the state', async
   t.equal(await stored(), 1)
 })
 
-t.test('an old owner that loads late does not take the state back', async (t) => {
+t.test('an old owner cannot load a state once the new owner has written it', async (t) => {
   const { take, stored } = await shard()
   const [old, next] = [await take(), await take()]
   const revision = (await write(next, stateOf(1)))!
@@ -59,7 +59,7 @@ t.test('an old owner that loads late does not take the state back', async (t) =>
   t.equal(await stored(), 2)
 })
 
-t.test('an old owner cannot create a state that the new one has found missing or deleted', async (t) => {
+t.test('an old owner cannot create a state after the shard has a new owner', async (t) => {
   for (const isDeleted of [false, true]) {
     const { take, stored } = await shard()
     const old = await take()
@@ -71,7 +71,7 @@ t.test('an old owner cannot create a state that the new one has found missing or
   }
 })
 
-t.test('a leftover placeholder is removed, and does not block the owner', async (t) => {
+t.test('an empty placeholder record left by an earlier owner is removed, and does not block writes', async (t) => {
   const { values, take, stored } = await shard()
   const owner = await take()
   const leave = () => values.replace(groups.states, 'key', 0, encodeState({ token: 0, state: undefined }))
@@ -82,7 +82,7 @@ t.test('a leftover placeholder is removed, and does not block the owner', async 
   t.ok(await owner.save('key', loaded, stateOf(1)))
 })
 
-t.test('an owner reads its own state without a write, unless an earlier write may still arrive', async (t) => {
+t.test('reloading a state needs no write, unless an earlier failed write may still take effect', async (t) => {
   const { values, take, stored } = await shard()
   const owner = await take()
   const revision = (await write(owner, stateOf(1)))!
@@ -100,7 +100,7 @@ t.test('an owner reads its own state without a write, unless an earlier write ma
   t.equal((await owner.load('key'))?.revision, loaded?.revision)
 })
 
-t.test('a shard stays marked if a keepOpen key is added while its empty list is being cleaned up', async (t) => {
+t.test('a shard stays flagged as having keepOpen entities if one is added during cleanup', async (t) => {
   const { values, take } = await shard()
   const owner = await take()
   const kept = { ...stateOf(1), isKept: true }

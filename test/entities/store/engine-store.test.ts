@@ -68,7 +68,7 @@ t.test('entities do not move during a partition between peers', async (t) => {
   t.equal(cluster.log.length, 1)
 })
 
-t.test('a peer that loses the queue closes its entities before failover, and regains them later', async (t) => {
+t.test('a peer that cannot reach the queue closes its entities before they fail over', async (t) => {
   const { cluster, sim, owner, tea } = await owned()
   const own = cluster.queue.of(sim.peers[owner]!)
   own.setFaults({ isAway: true })
@@ -83,7 +83,7 @@ t.test('a peer that loses the queue closes its entities before failover, and reg
   t.equal(leases.size, 3, 'the old lease is gone')
 })
 
-t.test('with a flaky engine, each confirmed change applies once, and listeners are told of gaps', async (t) => {
+t.test('with a flaky engine, each successful call is applied once, and missed events are reported', async (t) => {
   const { cluster } = await owned()
   const heard = await cluster.listen(0, 'key 0')
   cluster.queue.setFaults({ failures: 0.2, latencyMs: [0, 3] })

@@ -4,7 +4,7 @@ import { decodeLease, decodeOwner, decodeState, decodeString } from '../../../li
 
 const bytesOf = (hex: string): Buffer => Buffer.from(hex, 'hex')
 
-t.test('decodes values stored in the first format', async (t) => {
+t.test('decodes leases, shard owners and states stored in format version 1', async (t) => {
   t.equal(decodeString(bytesOf('9201a178')), 'x')
   t.strictSame(decodeLease(bytesOf('9501a170a168cd1388c2')), {
     peer: 'p',
@@ -22,7 +22,7 @@ t.test('decodes values stored in the first format', async (t) => {
   t.strictSame(decodeState(bytesOf('95010702c3c40105')), { token: 7, state })
 })
 
-t.test('rejects a value stored in a later format', async (t) => {
+t.test('rejects a state stored by a later release in a newer format', async (t) => {
   t.throws(() => decodeState(bytesOf('920207')), { code: 'ERR_VALUE', message: /later release/ })
 })
 

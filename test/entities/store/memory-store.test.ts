@@ -110,7 +110,7 @@ t.test('no state is lost when peers join and leave concurrently', async (t) => {
   )
 })
 
-t.test('after a partition heals, one instance remains, and states written on one side survive', async (t) => {
+t.test('after a partition heals, each entity has one instance, and changes made on one side survive', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, peers: 2 })
   const all = (index: number, method: 'add' | 'read') =>
     cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(index).get(key)[method]())))
@@ -133,14 +133,14 @@ t.test('enforces maxMemoryBytes, and deleting a state frees space', async (t) =>
   await cluster.until(a.remove().then(() => b.fill(1_000)))
 })
 
-t.test('peers that start hosting concurrently agree on one instance', async (t) => {
+t.test('peers that start hosting concurrently create only one instance of an entity', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, entities: { host: false } })
   cluster.options = { hasQueue: false }
   const calls = cluster.sim.peers.map((peer) => cluster.install(peer).entities.get('tea').add())
   t.strictSame(new Set(await cluster.until(Promise.all(calls))), new Set([1, 2, 3]))
 })
 
-t.test('a stopping host waits briefly for a successor that joined through another peer', async (t) => {
+t.test('a stopping host waits briefly for a new host to join, and hands its states over', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, peers: 2 })
   await cluster.until(cluster.at(1).stop())
   const all = (index: number) => Promise.all(keysOf(20).map((key) => cluster.at(index).get(key).add()))
@@ -152,7 +152,7 @@ t.test('a stopping host waits briefly for a successor that joined through anothe
   t.strictSame(new Set(await cluster.until(all(2))), new Set([2]))
 })
 
-t.test('a stopping host that knows no other peer still waits briefly for a successor', async (t) => {
+t.test('a stopping host waits briefly for a new host even if it is the only peer in the cluster', async (t) => {
   const cluster = await Cluster.of(counter, { hasQueue: false, peers: 1 })
   const all = (index: number) => Promise.all(keysOf(20).map((key) => cluster.at(index).get(key).add()))
   await cluster.until(all(0))

@@ -41,7 +41,7 @@ async function host(
   return { queue, peer, work, tea: new Entities(work, Counter).get('tea', { timeout }) }
 }
 
-t.test("a host on a backup uses the copied states, without affecting the original's hosts", async (t) => {
+t.test('a host that opens a queue backup uses the copied states, without affecting the original queue', async (t) => {
   const folder = t.testdir()
   const original = await host(t, join(folder, 'original'))
   await original.tea.add()
@@ -53,7 +53,7 @@ t.test("a host on a backup uses the copied states, without affecting the origina
   t.strictSame(copy.peer.livePeers(), [])
 })
 
-t.test('a host does not connect to an unknown lease holder, because a server queue may be a copy', async (t) => {
+t.test('a host does not connect to an unknown peer that holds a lease, because the queue may be a copy', async (t) => {
   const queue = await openQueue('memory:')
   const original = await host(t, queue)
   await original.tea.add()
@@ -70,7 +70,7 @@ function logging(lines: string[]): TelepathineOptions {
 
 const container = { address: '127.0.0.1', bind: '::1' }
 
-t.test('a host warns about a live host with the same name, and takes over only once it stops', async (t) => {
+t.test('a host warns about a running host with the same name, and takes over only after that one stops', async (t) => {
   const queue = await openQueue('memory:')
   const lines: string[] = []
   const old = await host(t, queue)
@@ -83,7 +83,7 @@ t.test('a host warns about a live host with the same name, and takes over only o
   t.equal(await next.tea.add(), 3)
 })
 
-t.test('a refused connection in one container does not end the lease of a host in another', async (t) => {
+t.test('a host in another container keeps its lease, even though connections to its address are refused', async (t) => {
   const folder = t.testdir()
   const old = await host(t, folder, 25_000, 0, container)
   await old.tea.add()

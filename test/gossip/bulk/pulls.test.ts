@@ -44,7 +44,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   })
 }
 
-t.test('a joining peer downloads each key only once if its link slows down during a large window', async (t) => {
+t.test('a joining peer downloads each key only once, even if its link slows down mid-transfer', async (t) => {
   const { sim, newcomer, arrivals, hasAll } = await joining(t, 4, 1_500, 1_000)
   let count = 0
   newcomer.know('*', () => count++)
@@ -61,7 +61,7 @@ t.test('a joining peer downloads each key only once if its link slows down durin
   t.ok(bytes < 1.1 * 1_500_000, `${bytes} bytes`)
 })
 
-t.test('a small repair needs no pull', async (t) => {
+t.test('a reconnecting peer that missed only a few writes receives them without a pull request', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
   sim.partition([1])
@@ -76,7 +76,7 @@ t.test('a small repair needs no pull', async (t) => {
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
   for (const [seed, count] of Object.entries({ 'with little state': 0, 'with much state': 100 })) {
-    t.test(`a seed ${seed} has a new peer's early ${name} once that peer has joined`, async (t) => {
+    t.test(`a seed ${seed} has a new peer's initial ${name} by the time the join completes`, async (t) => {
       const { sim, newcomer } = await joining(t, 1, count, 1_000)
       let seen = 0
       watch(sim.peers[0]!, (value) => (seen += Number(value === text(999))))
@@ -90,7 +90,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   }
 }
 
-t.test("a seed that responds late pulls a founder's writes, even though the founder did not know it", async (t) => {
+t.test('a seed that was unreachable at first pulls the writes of a peer that founded its own cluster', async (t) => {
   const { sim, newcomer, arrivals } = await joining(t, 1, 10, 1_000)
   sim.partition([1])
   await sim.run(8_000)
@@ -140,13 +140,9 @@ async function callingNewWorker(t: Test, seed: number, afterCall?: (worker: Tele
   return outcome
 }
 
-seeded(
-  'on a high-latency link, the time limit for the initial sync starts when the call arrives',
-  5,
-  async (t, seed) => {
-    t.equal(await callingNewWorker(t, seed), true)
-  },
-)
+seeded('a call to a new worker waits for its initial sync, even on a high-latency link', 5, async (t, seed) => {
+  t.equal(await callingNewWorker(t, seed), true)
+})
 
 seeded('a worker that shuts down rejects calls that are waiting for its initial sync', 5, async (t, seed) => {
   t.equal(await callingNewWorker(t, seed, (worker) => void worker.stop({ grace: 5_000 })), 'ERR_NO_WORKER')
@@ -167,25 +163,21 @@ seeded("a call waits for the caller's log even if the worker pulls it from a thi
   t.equal(await has, true)
 })
 
-seeded(
-  "a map that takes several rounds to copy is complete when a new peer's first call returns",
-  5,
-  async (t, seed) => {
-    const sim = await formed(t, { peers: 1, seed, latencyMs: [10, 10] })
-    for (const i of range(300)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
-    new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
-    await sim.run(5_000)
-    const newcomer = sim.add()
-    const work = new Dispatcher(newcomer)
-    const answer = work.waitFor('echo').then(() => work.request('echo'))
-    const size = answer.then(() => newcomer.map('config').size)
-    await sim.run(400)
-    t.equal(await size, 300)
-  },
-)
+seeded('a map that takes several round trips to copy is complete when the first call returns', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 1, seed, latencyMs: [10, 10] })
+  for (const i of range(300)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
+  new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
+  await sim.run(5_000)
+  const newcomer = sim.add()
+  const work = new Dispatcher(newcomer)
+  const answer = work.waitFor('echo').then(() => work.request('echo'))
+  const size = answer.then(() => newcomer.map('config').size)
+  await sim.run(400)
+  t.equal(await size, 300)
+})
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
-  long(`a first call waits for only about 4 MiB of the ${name}, even if more could arrive in 0.5 s`, async (t) => {
+  long(`a new worker delays its first call for only about 4 MiB of ${name}, even on a fast link`, async (t) => {
     const sim = await formed(t, { peers: 1 })
     const work = new Dispatcher(sim.peers[0]!)
     for (const i of range(1_200)) write(sim.peers[0]!, `k${i}`, text(10_000))
@@ -202,7 +194,7 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   })
 }
 
-t.test('a joining peer copies a small map in one round', async (t) => {
+t.test('a joining peer copies a small map with a single request', async (t) => {
   const sim = await formed(t, { peers: 1 })
   for (const i of range(30)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
   await sim.run(5_000)
@@ -231,28 +223,24 @@ t.test('a lone founder lets the first joining peer pull its log instead of pushi
   t.ok(arrivals.bytes({ kind: 'delta' }) < 8_000 && arrivals.bytes({ kind: 'part' }) > 99_000)
 })
 
-seeded(
-  'a joining peer sees no gap in events if old ones expire between the introduction and the pull',
-  5,
-  async (t, seed) => {
-    const sim = await formed(t, { peers: 2, seed, latencyMs: [20, 25] })
-    const writer = sim.peers[0]!
-    let count = 0
-    writer.every(10, () => writer.say('tick', [count++, text(200)], 1_500))
-    await sim.run(2_000)
-    for (const join of range(4)) {
-      const arrivals = new Arrivals(t)
-      const saidBefore = count
-      const heard: number[] = []
-      sim.add().hear('tick', ([n]: [number]) => void heard.push(n))
-      await sim.run(1_000)
-      t.ok(arrivals.bytes({ kind: 'part' }) > 0 && heard[0]! < saidBefore - 100, 'pulls old events')
-      t.equal(heard.at(-1)! - heard[0]! + 1, heard.length, `join ${join} has no gap`)
-    }
-  },
-)
+seeded('a joining peer sees no gap in the event sequence if old events expire while it syncs', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 2, seed, latencyMs: [20, 25] })
+  const writer = sim.peers[0]!
+  let count = 0
+  writer.every(10, () => writer.say('tick', [count++, text(200)], 1_500))
+  await sim.run(2_000)
+  for (const join of range(4)) {
+    const arrivals = new Arrivals(t)
+    const saidBefore = count
+    const heard: number[] = []
+    sim.add().hear('tick', ([n]: [number]) => void heard.push(n))
+    await sim.run(1_000)
+    t.ok(arrivals.bytes({ kind: 'part' }) > 0 && heard[0]! < saidBefore - 100, 'pulls old events')
+    t.equal(heard.at(-1)! - heard[0]! + 1, heard.length, `join ${join} has no gap`)
+  }
+})
 
-t.test('short logs and their events arrive in the introduction, without a pull', async (t) => {
+t.test('a joining peer receives short logs and their events without sending a pull request', async (t) => {
   const sim = await formed(t, { peers: 30 })
   for (const peer of sim.peers) peer.say('hello', text(300))
   await sim.run(1_000)
@@ -286,7 +274,7 @@ const silences = {
 }
 
 for (const [name, silence] of Object.entries(silences)) {
-  long(`a receiver switches to another source when its source ${name}`, async (t) => {
+  long(`a joining peer pulls from another peer when the one it is copying from ${name}`, async (t) => {
     const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 100, 10_000)
     throttle(sim, [3], 200_000)
     await sim.run(2_000)
@@ -303,7 +291,7 @@ for (const [count, bytes] of [
   [400, 10_000],
   [4, 1_000_000],
 ] as const) {
-  long(`slow sources do not delay a join with values of ${bytes} bytes`, async (t) => {
+  long(`peers on slow links do not delay another peer's initial sync (values of ${bytes} bytes)`, async (t) => {
     const { sim, hasAll } = await joining(t, 5, count, bytes, (sim) => throttle(sim, [1, 2, 3, 4], 100_000))
     throttle(sim, [5], 1e6)
     const ms = await runUntil(sim, hasAll)
@@ -311,7 +299,7 @@ for (const [count, bytes] of [
   })
 }
 
-long('a value that spans many windows is pulled only once, without blocking calls', async (t) => {
+long('a value that takes many pull requests is transferred only once, without blocking calls', async (t) => {
   const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 1, 1e6)
   const beginCalls = caller(sim, sim.peers[1]!, newcomer)
   throttle(sim, [3], 100_000)
@@ -323,7 +311,7 @@ long('a value that spans many windows is pulled only once, without blocking call
   t.ok(calls.length > 20 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
 })
 
-long('a high-latency joining peer copies a large value only once, even with seven other sources', async (t) => {
+long('a joining peer on a high-latency link copies a large value once, although eight peers have it', async (t) => {
   const sim = await formed(t, { peers: 8, latencyMs: [40, 44] })
   const owner = sim.peers[0]!
   owner.set('large', text(5e6))
@@ -356,7 +344,7 @@ long('a join waits for a large value as long as its parts keep arriving', async 
   t.strictSame(results, [true])
 })
 
-long('a large value arrives even if all of its sources stall repeatedly', async (t) => {
+long('a joining peer receives a large value even if every peer that has it stalls repeatedly', async (t) => {
   // With infrequent heartbeats, the stalls are too short for a peer to be declared dead.
   const sim = await formed(t, { peers: 2, options: { heartbeatIntervalMS: 3_000 } })
   const owner = sim.peers[0]!
@@ -368,7 +356,7 @@ long('a large value arrives even if all of its sources stall repeatedly', async 
   await t.resolves(runUntil(sim, () => newcomer.getRemote(owner.name, 'large') !== undefined))
 })
 
-long('a slow join finishes while the owner keeps deleting keys', async (t) => {
+long('a join over a slow link finishes even though another peer keeps deleting its keys', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const owner = sim.peers[0]!
   let serial = 0
@@ -410,19 +398,15 @@ async function returnWithUpload(t: Test, write: 'say' | 'set', seed = 1) {
   return { sim, reader }
 }
 
-seeded(
-  'a reconnecting peer receives missed events before they expire, even if its uplink is busy',
-  5,
-  async (t, seed) => {
-    const { sim, reader } = await returnWithUpload(t, 'say', seed)
-    let heard = 0
-    reader.hear('*', () => heard++)
-    await sim.run(14_000)
-    t.equal(heard, 150)
-  },
-)
+seeded('a reconnecting peer gets missed events before they expire, even if its uplink is busy', 5, async (t, seed) => {
+  const { sim, reader } = await returnWithUpload(t, 'say', seed)
+  let heard = 0
+  reader.hear('*', () => heard++)
+  await sim.run(14_000)
+  t.equal(heard, 150)
+})
 
-long('a peer that is missing only keys still pulls them in windows when its uplink is busy', async (t) => {
+long('a reconnecting peer that is missing keys but no events pulls them, even if its uplink is busy', async (t) => {
   const { sim, reader } = await returnWithUpload(t, 'set')
   const arrivals = new Arrivals(t)
   await runUntil(sim, () => sim.peers.slice(0, 3).every(({ name }) => reader.getRemoteKeys(name).length === 50))

@@ -25,7 +25,7 @@ function setting() {
   return { connections: gossip.connections, name: partner.name, now, isPushed }
 }
 
-t.test('a joining peer pushes its log once, however often a partner requests it', async (t) => {
+t.test('a joining peer pushes its log only once, however often another peer requests it', async (t) => {
   const { isPushed } = setting()
   t.strictSame([isPushed(), isPushed(), isPushed()], [true, false, false])
 })

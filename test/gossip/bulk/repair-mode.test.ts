@@ -34,7 +34,7 @@ t.test('entries that fit in a datagram are always sent inline', async (t) => {
   t.strictSame(choose({ fitsDatagram: true, canPull: false, mustPushLocalLog: true }), { kind: 'inline' })
 })
 
-t.test('a larger repair is offered only if the receiver can pull', async (t) => {
+t.test('a repair too large for a datagram is pushed, unless the receiver can pull it', async (t) => {
   const { choose } = setting()
   t.strictSame([choose(), choose({ canPull: false })], [offer, push('none')])
 })
@@ -45,7 +45,7 @@ t.test('a joining peer pushes its log to a receiver that has none of it', async 
   t.strictSame(choose({ mustPushLocalLog: true, needs: after(1) }), offer)
 })
 
-t.test('everything is pushed until the last legacy peer has left or been forgotten', async (t) => {
+t.test('all repairs are pushed until the last peer without pull support has left or been forgotten', async (t) => {
   for (const how of ['dead', 'left'] as const) {
     const { deps, choose, meetLegacyPeer } = setting()
     const legacy = meetLegacyPeer()
@@ -64,7 +64,7 @@ t.test('pushes continue until the receiver has caught up with the last full push
   t.strictSame(choose({ needs: after(self.maxVersion) }), offer)
 })
 
-t.test('a push switches to an offer for logs outside its extent', async (t) => {
+t.test('a push is limited to the logs it was meant for, and the receiver is invited to pull the others', async (t) => {
   const { deps, self, receiver } = setting()
   const extents = ['all', 'localLog', 'none'] as const
   const switching = (to: typeof receiver | undefined, log: typeof receiver) =>

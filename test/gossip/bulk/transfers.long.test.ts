@@ -40,7 +40,7 @@ class Account {
   }
 }
 
-t.test('an overloaded rolling upgrade from the last release without pulls loses nothing silently', async (t) => {
+t.test('a rolling upgrade from 1.6.0 under overload loses no state and reports every missed event', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const upgraded = new Set<number>()
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
@@ -131,7 +131,7 @@ for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
   })
 }
 
-t.test('when a 1.6.0 peer reconnects, a slow reader loses no more events than it would on 1.6.0', async (t) => {
+t.test('a slow reader loses no more events when a 1.6.0 peer reconnects than in an all-1.6.0 cluster', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const lostEvents = async (isEarlier: (index: number) => boolean, seed: number): Promise<number> => {
     const releaseOf = (index: number) => (isEarlier(index) ? released : present)
@@ -237,7 +237,7 @@ t.test('joining a cluster with one 1.6.0 peer is as fast as joining an all-1.6.0
   t.ok(mixed < 1.05 * before, `${mixed} ms against ${before} ms`)
 })
 
-t.test('a reader stops pulling after the current window when a 1.6.0 peer joins', async (t) => {
+t.test('a reader stops sending pull requests once a 1.6.0 peer has joined', async (t) => {
   const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const sim = await formed(t, { peers: 1, releaseOf: (index) => (index === 2 ? released : present) })
   const writer = sim.peers[0]!

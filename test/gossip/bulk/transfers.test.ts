@@ -51,7 +51,7 @@ function source(sizes: readonly number[]) {
   return { cluster, gossip, pull }
 }
 
-t.test('a pull receives at most the maximum window size, even if it requests more', async (t) => {
+t.test('the size of a pull response is capped, however many bytes are requested', async (t) => {
   const { bytes } = source(Array.from({ length: 24 }, () => 1e6)).pull({ bytes: 2 ** 48 })
   t.ok(bytes >= maxWindowBytes - 4_096 && bytes < maxWindowBytes + 1.1e6, `${bytes} bytes`)
 })
@@ -65,11 +65,11 @@ t.test('ignores a pull sent by datagram, and rejects a pull that lists too many 
   t.ok(pull({ logs: maxListedLogs }).bytes > 10_000)
 })
 
-t.test('a small pull gets one part of a large value', async (t) => {
+t.test('a pull request for one byte of a large value is served one 16 KiB part', async (t) => {
   t.equal(source([1e6]).pull({ bytes: 1 }).bytes, 16_384)
 })
 
-t.test('a source resumes a large value only for a timely pull with a matching offset and version', async (t) => {
+t.test('a transfer resumes only if the next pull is in time and its offset and version match', async (t) => {
   const { cluster, pull } = source([1e6])
   const offsetOf = (request: Parameters<typeof pull>[0]): number | undefined => pull(request).parts[0]?.offset
   t.equal(offsetOf({}), 0)

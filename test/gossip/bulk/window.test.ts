@@ -20,7 +20,7 @@ t.test('the window size adapts to the number of bytes that arrive in half a seco
   t.equal(answered(window, 25_000, 60_000), 10_000, 'but no less than its minimum')
 })
 
-t.test('the window for a high-latency source lasts ten round trips, up to 2 s', async (t) => {
+t.test('the pull window is scaled up on high-latency links to last ten round trips, at most 2 s', async (t) => {
   const sizes = [50, 100, 2_000].map((roundTripMs) => new PullWindow(10_000).open(0, roundTripMs))
   t.strictSame(sizes, [10_000, 20_000, 40_000])
 })
@@ -31,7 +31,7 @@ t.test('a window grows by at most a factor of 16, and never beyond the maximum s
   t.equal(answered(window, 10e6, 1), maxWindowBytes)
 })
 
-t.test('the measured speed includes the wait before each response', async (t) => {
+t.test('the measured transfer speed includes the time to the first byte of each response', async (t) => {
   const window = new PullWindow(10_000)
   t.equal(window.speed, undefined)
   answered(window, 10_000, 100, 0)

@@ -3,7 +3,7 @@ import { FullPeer } from '../../../simulation/peers/full-peer.js'
 import { Service } from '../../host/fixtures/service.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
-t.test("an unrelated peer at a departed member's address never joins, even when the last member stops", async (t) => {
+t.test("an unrelated peer that reuses a departed member's address is never drawn into the cluster", async (t) => {
   const cluster = Cluster.formed(3)
   const [seed, worker, other] = cluster.peers as [Peer, Peer, Peer]
   seed.set('key', 'value')
@@ -31,23 +31,20 @@ t.test("peers keep contacting a crashed member's address even while a seed is al
 
 for (const listed of [[0, 2], [2], []]) {
   const isSeed = listed.includes(0)
-  t.test(
-    `a non-seed peer whose seeds are down contacts a member that left, but a seed does not (seeds: ${listed.join()})`,
-    async (t) => {
-      const service = new Service(0, 1)
-      const nameOf = (at: number): string => service.peers[at]!.machine.name
-      let known = [1]
-      service.add(() => [...known, ...listed].map(nameOf), 1)
-      service.peers.push(new FullPeer(service.world, [], {}), new FullPeer(service.world, [], {}))
-      service.start(0, 1)
-      await service.run(6_000)
-      known = []
-      await service.run(6_000)
-      void service.peers[1]!.peer.stop()
-      await service.run(3_000)
-      service.peers[1]!.recreate().start()
-      await service.run(6_000)
-      t.equal(service.sizes[0], isSeed ? 1 : 2)
-    },
-  )
+  t.test(`when the seeds are down, only a non-seed contacts a former member (seeds: ${listed.join()})`, async (t) => {
+    const service = new Service(0, 1)
+    const nameOf = (at: number): string => service.peers[at]!.machine.name
+    let known = [1]
+    service.add(() => [...known, ...listed].map(nameOf), 1)
+    service.peers.push(new FullPeer(service.world, [], {}), new FullPeer(service.world, [], {}))
+    service.start(0, 1)
+    await service.run(6_000)
+    known = []
+    await service.run(6_000)
+    void service.peers[1]!.peer.stop()
+    await service.run(3_000)
+    service.peers[1]!.recreate().start()
+    await service.run(6_000)
+    t.equal(service.sizes[0], isSeed ? 1 : 2)
+  })
 }

@@ -28,7 +28,7 @@ function layouts(): number[][] {
 
 const restarts = Number(process.env['RESTARTS'] ?? 2)
 
-t.test('the joining rules uphold their guarantees for three peers in every seed layout', async (t) => {
+t.test('the joining rules uphold their guarantees for three peers in every seed configuration', async (t) => {
   t.equal(layouts().length, 16)
   for (const seeds of layouts()) {
     const { states, broken } = explore(seeds, rules, restarts, 1)
@@ -36,7 +36,7 @@ t.test('the joining rules uphold their guarantees for three peers in every seed 
   }
 })
 
-t.test('removing any one rule violates a guarantee', async (t) => {
+t.test('removing any one joining rule violates a guarantee', async (t) => {
   const needs: Record<keyof Rules, string> = {
     hasGrace: 'no founder beside a holder in reach',
     waitsForSeeds: 'no founder beside a holder in reach',

@@ -22,28 +22,25 @@ function keysOf(peer: Peer, others: readonly Peer[]): number {
   return others.reduce((sum, other) => sum + peer.keys(other).filter((key) => key.startsWith('key')).length, 0)
 }
 
-t.test(
-  'a lone peer founds a cluster: instantly on a new port, after a grace period, or after 5 s without seeds',
-  async (t) => {
-    const cluster = new Cluster()
-    const first = cluster.add()
-    first.gossip.start(first.name, 1, cluster.now, { hasNewPort: true })
-    first.up = true
-    first.perform()
-    t.equal(untilJoined(cluster, first), 1)
-    const known = cluster.add().start(1)
-    const graceMs = untilJoined(cluster, known)
-    t.ok(graceMs > 1_100 && graceMs < 1_500, `${graceMs} ms`)
-    const alone = cluster.add().start(1, [cluster.add()])
-    t.ok(untilJoined(cluster, alone) >= 5_000)
-    const silent = cluster.add()
-    silent.silent = true
-    const unanswered = cluster.add().start(1, [silent])
-    t.ok(untilJoined(cluster, unanswered) >= 5_000)
-    for (const { gossip } of [first, known, alone, unanswered]) t.ok(gossip.view.isFounder && gossip.view.isComplete)
-    t.strictSame(unanswered.reported('founded'), [{ kind: 'founded', unanswered: [silent.name] }])
-  },
-)
+t.test('a lone peer founds a cluster after a delay that depends on its port and its seeds', async (t) => {
+  const cluster = new Cluster()
+  const first = cluster.add()
+  first.gossip.start(first.name, 1, cluster.now, { hasNewPort: true })
+  first.up = true
+  first.perform()
+  t.equal(untilJoined(cluster, first), 1)
+  const known = cluster.add().start(1)
+  const graceMs = untilJoined(cluster, known)
+  t.ok(graceMs > 1_100 && graceMs < 1_500, `${graceMs} ms`)
+  const alone = cluster.add().start(1, [cluster.add()])
+  t.ok(untilJoined(cluster, alone) >= 5_000)
+  const silent = cluster.add()
+  silent.silent = true
+  const unanswered = cluster.add().start(1, [silent])
+  t.ok(untilJoined(cluster, unanswered) >= 5_000)
+  for (const { gossip } of [first, known, alone, unanswered]) t.ok(gossip.view.isFounder && gossip.view.isComplete)
+  t.strictSame(unanswered.reported('founded'), [{ kind: 'founded', unanswered: [silent.name] }])
+})
 
 t.test('a restarted seed copies state from the members that dial it, however long it was down', async (t) => {
   for (const awayMs of [0, 300, 777, 5_000, 120_000]) {
@@ -74,7 +71,7 @@ t.test('a restarted non-seed peer copies state from its former cluster, even ove
   }
 })
 
-t.test('a rejected peer and any peers that join through it stay incomplete until the rejection ends', async (t) => {
+t.test('a peer that the cluster rejects stays incomplete meanwhile, as do peers that join through it', async (t) => {
   const cluster = new Cluster()
   const peer = cluster.add()
   let rejections = 1
@@ -121,7 +118,7 @@ t.test("a forgotten peer's address is not retried once it has been removed from 
   t.strictSame(a.live(), [])
 })
 
-t.test('a new peer reports joined only once it has all keys, however slow its connection is', async (t) => {
+t.test('a new peer emits the joined notice only once it has all keys, however slow its connection is', async (t) => {
   for (const streamBytesPerMs of [100_000, 5]) {
     const cluster = Cluster.formed(8)
     const others = [...cluster.peers]
@@ -138,7 +135,7 @@ t.test('a new peer reports joined only once it has all keys, however slow its co
   }
 })
 
-t.test('a peer joins the running cluster even if another of its seeds is alone', async (t) => {
+t.test('a peer joins the running cluster even if one of its seeds is not part of it', async (t) => {
   const cluster = Cluster.formed(4)
   const others = [...cluster.peers]
   for (const peer of others) peer.set('key', 'value')
@@ -163,25 +160,22 @@ t.test('a peer whose seeds are down joins when another peer contacts it', async 
   t.strictSame(first.keys(late), ['key'])
 })
 
-t.test(
-  'unresponsive peers delay a join by about a second, and not at all once they are known to be down',
-  async (t) => {
-    const cluster = Cluster.formed(4)
-    const [a, b] = cluster.peers as [Peer, Peer]
-    b.silent = true
-    const waitedMs = untilJoined(cluster, join(cluster, a))
-    t.ok(waitedMs >= 1_000 && waitedMs < 1_100, `a silent peer may hold a shared entry: ${waitedMs} ms`)
-    cluster.run(5_000)
-    t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know that the seed has failed')
-    t.ok(untilJoined(cluster, join(cluster, a, cluster.add())) < 100, 'the port of the seed is closed')
-    const gone = cluster.add()
-    gone.silent = true
-    const ms = untilJoined(cluster, join(cluster, a, gone))
-    t.ok(ms >= 1_000 && ms < 1_100, `${ms} ms`)
-  },
-)
+t.test('unresponsive peers delay a join by about a second, unless they are known to be down', async (t) => {
+  const cluster = Cluster.formed(4)
+  const [a, b] = cluster.peers as [Peer, Peer]
+  b.silent = true
+  const waitedMs = untilJoined(cluster, join(cluster, a))
+  t.ok(waitedMs >= 1_000 && waitedMs < 1_100, `a silent peer may hold a shared entry: ${waitedMs} ms`)
+  cluster.run(5_000)
+  t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know that the seed has failed')
+  t.ok(untilJoined(cluster, join(cluster, a, cluster.add())) < 100, 'the port of the seed is closed')
+  const gone = cluster.add()
+  gone.silent = true
+  const ms = untilJoined(cluster, join(cluster, a, gone))
+  t.ok(ms >= 1_000 && ms < 1_100, `${ms} ms`)
+})
 
-t.test('a joining peer waits for a stalled seed, and gets no events meant only for existing members', async (t) => {
+t.test('a joining peer waits for a stalled seed, and skips earlier events sent with newcomers: false', async (t) => {
   const cluster = Cluster.formed(5)
   const others = [...cluster.peers]
   const [a, b] = others as [Peer, Peer]
@@ -196,7 +190,7 @@ t.test('a joining peer waits for a stalled seed, and gets no events meant only f
   t.strictSame(late.reported('event'), [])
 })
 
-t.test("outdated incarnations in the seeds' log lists do not delay a restarted peer's join", async (t) => {
+t.test("a restarted peer's join is not delayed if its seeds still list outdated incarnations", async (t) => {
   const cluster = Cluster.formed(6)
   const [a, b, c, d] = cluster.peers as [Peer, Peer, Peer, Peer]
   for (const peer of [c, d]) {
@@ -246,7 +240,7 @@ seeded('a joining peer gets all earlier keys despite packet loss and concurrent 
   t.equal(early.length, 120, `seed ${seed}`)
 })
 
-t.test('a regular exchange with the seed during the transfer does not delay the join', async (t) => {
+t.test('a routine anti-entropy exchange with the seed during the initial sync does not delay the join', async (t) => {
   const cluster = Cluster.formed(1)
   const seed = cluster.peers[0] as Peer
   for (let i = 0; i < 100; i++) seed.set(`key ${i}`, 'x'.repeat(1_000))
@@ -306,7 +300,7 @@ t.test('a restarted seed does not wait for the log of its previous incarnation',
   }
 })
 
-t.test('a peer whose join times out with partial state is incomplete until the rest arrives', async (t) => {
+t.test('isComplete stays false after a join times out, until the rest of the state arrives', async (t) => {
   const cluster = Cluster.formed(1)
   const [first] = cluster.peers as [Peer]
   for (let i = 0; i < 2_000; i++) first.set(`key ${i}`, 'x'.repeat(500))
@@ -324,7 +318,7 @@ t.test('a peer whose join times out with partial state is incomplete until the r
   t.equal(late.reported('joined').length, 1)
 })
 
-t.test("a joining peer falls back to its seed's own seed if its seed leaves while still joining", async (t) => {
+t.test("if a peer's seed leaves while still joining, the peer falls back to that seed's own seed", async (t) => {
   const cluster = new Cluster()
   const holder = cluster.add().start(1)
   holder.set('key', 'value')
@@ -338,7 +332,7 @@ t.test("a joining peer falls back to its seed's own seed if its seed leaves whil
   t.strictSame(late.keys(holder), ['key'])
 })
 
-t.test('contact with another joining peer does not end the wait for a seed that starts late', async (t) => {
+t.test('a peer keeps waiting for a seed that starts late, even if another joining peer contacts it', async (t) => {
   const cluster = new Cluster()
   const [holder, seed] = [cluster.add().start(1), cluster.add()]
   holder.set('key', 'value')
@@ -353,7 +347,7 @@ t.test('contact with another joining peer does not end the wait for a seed that 
   }
 })
 
-t.test('a peer whose dial was refused joins as soon as the seed connects to it', async (t) => {
+t.test('a peer whose connection was refused joins as soon as the seed connects back to it', async (t) => {
   const cluster = new Cluster()
   const seed = cluster.add().start(1)
   untilJoined(cluster, seed)

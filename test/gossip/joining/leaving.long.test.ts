@@ -121,7 +121,7 @@ t.test('a simulated crash resolves a pending stop() immediately', async (t) => {
   t.equal(sim.now(), began)
 })
 
-t.test('maxEventBytes never drops an event before it has been sent', async (t) => {
+t.test('the maxEventBytes limit never drops an event before it has been sent', async (t) => {
   const sim = new Simulation({ peers: 2, options: { maxEventBytes: 100_000 } })
   await sim.run(1_000)
   let heard = 0

@@ -61,7 +61,7 @@ t.test('a seed is dialed immediately, then with exponential backoff of up to a s
   t.equal(called.length, 8, 'beside each dial that finds the one before still pending')
 })
 
-t.test('added seeds that have been silent for a minute share one dial per second', async (t) => {
+t.test('seeds added at runtime share a limit of one dial per second after a minute without a response', async (t) => {
   const { seeds, names } = setting()
   const added = Array.from({ length: 20 }, (_, i) => nameOf(i + 1))
   for (const address of added) seeds.add(address, 'added')
@@ -74,7 +74,7 @@ t.test('added seeds that have been silent for a minute share one dial per second
   t.ok(names(95_000).filter((each) => each === nameOf(1)).length >= 4, 'one that is added again')
 })
 
-t.test('a seed is not dialed while the incarnation that responded there, or has its name, is alive', async (t) => {
+t.test('a seed address is not dialed while the peer at that address is known to be alive', async (t) => {
   const { memberList, seeds, meet, names } = setting()
   for (const seed of ['seed.example.com:9000', nameOf(0), nameOf(2)]) seeds.add(seed, 'given')
   const named = meet(2)
@@ -85,7 +85,7 @@ t.test('a seed is not dialed while the incarnation that responded there, or has 
   t.strictSame(new Set(names(11_000)), new Set(['seed.example.com:9000', nameOf(2)]))
 })
 
-t.test('every listed address is dialed once, three at a time, before any is retried', async (t) => {
+t.test('every discovered seed address is dialed once, three at a time, before any is retried', async (t) => {
   const { seeds, dials } = setting()
   const addresses = Array.from({ length: 91 }, (_, i) => nameOf(i + 1))
   seeds.list(seedFunctionName, addresses, 0)
@@ -99,7 +99,7 @@ t.test('every listed address is dialed once, three at a time, before any is retr
   )
 })
 
-t.test('an address is no longer dialed once no seed lists it', async (t) => {
+t.test('an address is no longer dialed once no seed host name resolves to it', async (t) => {
   const { seeds, names } = setting()
   seeds.list('a:9000', [nameOf(1), nameOf(2)], 0)
   seeds.list('b:9000', [nameOf(2)], 0)
@@ -111,7 +111,7 @@ t.test('an address is no longer dialed once no seed lists it', async (t) => {
   t.strictSame(seeds.removedAddresses, new Set([nameOf(1), nameOf(2)]))
 })
 
-t.test('a host name is replaced by its addresses, unless it is the name of a peer', async (t) => {
+t.test("a seed's host name is replaced by its resolved addresses, unless it is the name of a peer", async (t) => {
   const { seeds, meet, names } = setting()
   seeds.add(nameOf(1), 'given')
   seeds.list(nameOf(1), ['192.0.2.1:9000', nameOf(0)], 0)
@@ -120,7 +120,7 @@ t.test('a host name is replaced by its addresses, unless it is the name of a pee
   t.strictSame([seeds.addresses(), names(10_000)], [[nameOf(1)], []])
 })
 
-t.test('listed addresses are not dialed during the initial sync', async (t) => {
+t.test('resolved seed addresses are not dialed during the initial sync', async (t) => {
   const { world, seeds, meet, names } = setting()
   seeds.add('peers:9000', 'given')
   seeds.onResponse('peers:9000', meet(2))
@@ -144,7 +144,7 @@ function refusals(cluster: Cluster, peer: Peer): number[] {
   return counts
 }
 
-t.test('a stopped seed gets one dial and one probe per second, even if the members exceed a datagram', async (t) => {
+t.test('a stopped seed is dialed and probed once per second, even if the member list exceeds a datagram', async (t) => {
   const cluster = Cluster.formed(2, { maxDatagramBytes: 250 })
   const [seed, peer] = cluster.peers as [Peer, Peer]
   for (let i = 0; i < 30; i++) {
@@ -172,7 +172,7 @@ t.test("two seeds that refuse each other's connections back off, even if their l
   t.match(a.reported('rejected').at(-1), { from: b.name, cause: 'blocked' })
 })
 
-t.test('a seed is reported as blocked only if a dial that started after its response fails', async (t) => {
+t.test('a seed is reported as blocked only if a dial fails after the seed responded to a datagram probe', async (t) => {
   const { seeds, refuse, respond } = setting()
   seeds.add(nameOf(1), 'given')
   for (let i = 0; i < 3; i++) refuse()

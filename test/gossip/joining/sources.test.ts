@@ -30,7 +30,7 @@ async function joinBusyWriter(t: Test, { seed = 1, keys = 200, bytes = 1_000, lo
 
 const complete = { missing: 0, isComplete: true }
 
-seeded('a complete join includes the keys that are rewritten during the transfer', 5, async (t, seed) => {
+seeded('joined() waits for keys that are rewritten during the initial sync', 5, async (t, seed) => {
   const { joined } = await joinBusyWriter(t, { seed })
   t.strictSame(await joined(), complete)
 })
@@ -49,12 +49,12 @@ long('a join waits for rewritten keys while their writer is briefly blocked', as
   }
 })
 
-t.test('a join completes even if rewritten keys overload the link', async (t) => {
+t.test('a join completes even if constant key updates overload the link', async (t) => {
   const { joined } = await joinBusyWriter(t, { load: 2 })
   t.match(await joined(15_000), { isComplete: true })
 })
 
-t.test('an overload of events delays a join only briefly', async (t) => {
+t.test('a join is delayed only briefly if events overload the link', async (t) => {
   const { joined } = await joinBusyWriter(t, { load: 2, sendsEvents: true })
   t.strictSame(await joined(8_000), complete)
 })
@@ -92,7 +92,7 @@ long('frequent short-lived clients do not slow down later joins', async (t) => {
   t.ok(times[7]! <= 2 * times[0]!, `${times.join(', ')} ms`)
 })
 
-seeded('a join waits for saved data that is still arriving when the whole cluster starts', 3, async (t, seed) => {
+seeded('after a full cluster restart, a join waits for persisted data that is still arriving', 3, async (t, seed) => {
   const sim = await formed(t, { peers: 3, seed, options: { persistShared: './data' } })
   sim.crash(0)
   for (const i of range(1_200)) sim.peers[1]!.map('m').set(`k${i}`, text(1_000))
@@ -124,28 +124,24 @@ seeded('a joining peer sends its log to each seed once', 5, async (t, seed) => {
   }
 })
 
-seeded(
-  'a peer that joins through a joining seed gets no old events meant only for existing members',
-  5,
-  async (t, seed) => {
-    const sim = await formed(t, { peers: 1, seed })
-    const sender = sim.peers[0]!
-    for (const i of range(300)) sender.say('e', [i, text(1_000)], { newcomers: false, durationMS: 60_000 })
-    await sim.run(2_000)
-    sim.add()
-    sim.network.link(0, 1, { latencyMs: [20, 21] })
-    await sim.run(70 + 10 * seed)
-    const heard: unknown[] = []
-    sim.add().hear('e', (value) => heard.push(value))
-    sim.network.link(0, 2, { latencyMs: [20, 21] })
-    await sim.run(200)
-    sender.say('e', 'new', { newcomers: false })
-    await sim.run(5_000)
-    t.strictSame([heard.length, heard.at(-1)], [1, 'new'])
-  },
-)
+seeded('joining through a still-joining seed skips earlier events sent with newcomers: false', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 1, seed })
+  const sender = sim.peers[0]!
+  for (const i of range(300)) sender.say('e', [i, text(1_000)], { newcomers: false, durationMS: 60_000 })
+  await sim.run(2_000)
+  sim.add()
+  sim.network.link(0, 1, { latencyMs: [20, 21] })
+  await sim.run(70 + 10 * seed)
+  const heard: unknown[] = []
+  sim.add().hear('e', (value) => heard.push(value))
+  sim.network.link(0, 2, { latencyMs: [20, 21] })
+  await sim.run(200)
+  sender.say('e', 'new', { newcomers: false })
+  await sim.run(5_000)
+  t.strictSame([heard.length, heard.at(-1)], [1, 'new'])
+})
 
-seeded("a join doesn't give up while its requests wait behind its own writes in the OS buffers", 3, async (t, seed) => {
+seeded('a join does not time out while its requests are queued behind local writes', 3, async (t, seed) => {
   const sim = await formed(t, { peers: 3, seed, latencyMs: [10, 11] })
   for (const server of sim.peers) for (const i of range(25)) server.set(`k${i}`, text(4_000))
   await sim.run(2_000)

@@ -75,7 +75,7 @@ t.test('an idle peer forgets a departed member after exactly forgetAfterMs', asy
   t.equal(Math.round(one.toldAt('peer:forgotten', leaver)! - one.toldAt('peer:stop', leaver)!), 100_000)
 })
 
-t.test('an idle peer keeps dialing a seed that has left about once per second', async (t) => {
+t.test('an idle peer redials a departed seed about once per second', async (t) => {
   const cluster = idleCluster(3)
   const seed = cluster.peers[0]!
   seed.leave()
@@ -98,7 +98,7 @@ t.test('a peer exits idle mode after a write, or while a heartbeat is overdue', 
   t.equal(one.rests, 0)
 })
 
-t.test('the self-check detects pending work that idle mode would skip', async (t) => {
+t.test('an invariant check throws if idle mode would skip pending work', async (t) => {
   overrideChecks(t, true)
   const cluster = idleCluster(3)
   const { gossip } = cluster.peers[1]!
@@ -130,7 +130,7 @@ t.test('an idle peer retries a lost digest within 15 s of the previous one', asy
   }
 })
 
-t.test('digests stay 5 s apart while heartbeats are lost', async (t) => {
+t.test('an idle peer keeps sending digests about every 5 s while heartbeats are missed', async (t) => {
   const cluster = idleCluster(3)
   const { sentAt } = digestsOf(cluster, cluster.peers[0]!)
   for (let i = 0; i < 8; i++) {
@@ -147,47 +147,39 @@ function deafen(sim: Simulation): void {
 }
 
 for (const peers of [2, 4, 12]) {
-  seeded(
-    `one of ${peers} peers that receives nothing is dropped once, and rejoins after healing`,
-    8,
-    async (t, seed) => {
-      const sim = new Simulation({ peers, seed, loss: 0.01 })
-      await sim.run(4_000)
-      const healthy = from(1, sim)
-      const [drops, falseDrops] = [dropsOf(sim, healthy, [0]), dropsOf(sim, healthy)]
-      const once = healthy.map((observer) => `${observer} dropped 0`).toSorted()
-      deafen(sim)
-      await sim.run(10_000)
-      t.strictSame(drops.toSorted(), once, 'within ten seconds')
-      await sim.run(20_000)
-      sim.heal()
-      await sim.run(5_000)
-      t.ok(isWhole(sim))
-      t.strictSame([drops.toSorted(), falseDrops, sim.violations], [once, [], []])
-    },
-  )
+  seeded(`among ${peers} peers, one that cannot receive is declared dead once and rejoins`, 8, async (t, seed) => {
+    const sim = new Simulation({ peers, seed, loss: 0.01 })
+    await sim.run(4_000)
+    const healthy = from(1, sim)
+    const [drops, falseDrops] = [dropsOf(sim, healthy, [0]), dropsOf(sim, healthy)]
+    const once = healthy.map((observer) => `${observer} dropped 0`).toSorted()
+    deafen(sim)
+    await sim.run(10_000)
+    t.strictSame(drops.toSorted(), once, 'within ten seconds')
+    await sim.run(20_000)
+    sim.heal()
+    await sim.run(5_000)
+    t.ok(isWhole(sim))
+    t.strictSame([drops.toSorted(), falseDrops, sim.violations], [once, [], []])
+  })
 }
 
-seeded(
-  'peers on one machine that receive only from each other are dropped once, and rejoin later',
-  8,
-  async (t, seed) => {
-    const sim = new Simulation({ peers: 7, seed })
-    await sim.run(4_000)
-    const [sick, healthy] = [[0, 1, 2], from(3, sim)]
-    const [drops, falseDrops] = [dropsOf(sim, healthy, sick), dropsOf(sim, healthy)]
-    for (const other of healthy) for (const one of sick) sim.network.cut(other, one)
-    await sim.run(20_000)
-    t.strictSame([drops.length, new Set(drops).size], [12, 12])
-    t.ok(healthy.every((index) => sim.peers[index]!.livePeers().length === 3))
-    sim.heal()
-    await sim.run(2_000)
-    t.ok(isWhole(sim))
-    t.strictSame([falseDrops, sim.violations], [[], []])
-  },
-)
+seeded('peers that can receive only from each other are declared dead once, and rejoin later', 8, async (t, seed) => {
+  const sim = new Simulation({ peers: 7, seed })
+  await sim.run(4_000)
+  const [sick, healthy] = [[0, 1, 2], from(3, sim)]
+  const [drops, falseDrops] = [dropsOf(sim, healthy, sick), dropsOf(sim, healthy)]
+  for (const other of healthy) for (const one of sick) sim.network.cut(other, one)
+  await sim.run(20_000)
+  t.strictSame([drops.length, new Set(drops).size], [12, 12])
+  t.ok(healthy.every((index) => sim.peers[index]!.livePeers().length === 3))
+  sim.heal()
+  await sim.run(2_000)
+  t.ok(isWhole(sim))
+  t.strictSame([falseDrops, sim.violations], [[], []])
+})
 
-t.test('a peer that can receive but not send drops the others without logging their deaths', async (t) => {
+t.test('a peer that can receive but not send considers the others dead, but publishes no death reports', async (t) => {
   const sim = new Simulation({ peers: 8 })
   await sim.run(4_000)
   for (const other of from(1, sim)) sim.network.cut(0, other)

@@ -77,7 +77,7 @@ for (const leavers of [1, 2]) {
   })
 }
 
-seeded('a handoff succeeds if its first part takes longer than the first timeout', 3, async (t, seed) => {
+seeded('a shutdown handoff succeeds even if its first message exceeds the initial timeout', 3, async (t, seed) => {
   const sim = await formed(t, { peers: 2, seed })
   const [reader, leaver] = sim.peers as [Telepathine, Telepathine]
   sim.partition([1])

@@ -69,7 +69,7 @@ long('the heartbeat rotation stays on schedule while other peers join', async (t
   t.ok(late < 35, `${late} heartbeats are late`)
 })
 
-t.test('a live peer that refused a connection refutes its death immediately', async (t) => {
+t.test('a live peer that is declared dead after a refused connection refutes the report immediately', async (t) => {
   const cluster = Cluster.formed(9)
   // Avoid the first peer, because it is the seed and the others would keep contacting it anyway.
   const one = cluster.peers[1]!
@@ -117,7 +117,7 @@ long('each side of a partition declares all peers on the other side dead within 
   }
 })
 
-long('the last of 100 peers declares all others dead, without wasting probes on known dead peers', async (t) => {
+long('the sole survivor of 100 peers declares all others dead within 20 seconds on average', async (t) => {
   // Individual runs take 13 to 24 seconds, so the test checks the mean.
   const times = [1, 2, 3, 4, 5, 6].map((seed) => {
     const cluster = Cluster.formed(100, {}, seed)
@@ -170,7 +170,7 @@ t.test('a peer that resumes from a long stall detects within seconds that anothe
   t.ok(cluster.until(() => !sleeper.live().includes(victim.name), 100_000) <= 5_000)
 })
 
-t.test('peers accept a reported death even if they know a later heartbeat than the reporter', async (t) => {
+t.test('peers accept a death report even if they have seen a later heartbeat than the reporter has', async (t) => {
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [victim, caller] = [ring[0]!, ring[7]!]
@@ -188,7 +188,7 @@ t.test('peers accept a reported death even if they know a later heartbeat than t
   )
 })
 
-t.test('a peer that misses a broadcast on both rings receives the key within 200 ms', async (t) => {
+t.test('a peer that misses both copies of a broadcast receives the key within 200 ms', async (t) => {
   const cluster = Cluster.formed(12)
   const origin = cluster.peers[0]!
   for (const peer of cluster.peers.slice(1)) {
@@ -202,7 +202,7 @@ t.test('a peer that misses a broadcast on both rings receives the key within 200
   }
 })
 
-t.test('constant changes cause at most four follow-up heartbeats per second', async (t) => {
+t.test('constant writes cause at most four extra heartbeats per second', async (t) => {
   const cluster = Cluster.formed(12)
   const [origin, other] = [cluster.peers[0]!, cluster.peers[1]!]
   const before = other.gossip.view.stats.sent.liveness.messages
@@ -214,7 +214,7 @@ t.test('constant changes cause at most four follow-up heartbeats per second', as
   t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
 })
 
-t.test('a refutation clears a suspicion even if the peer already knew the refuting heartbeat', async (t) => {
+t.test('a refutation clears a suspicion even if its heartbeat number has already been seen', async (t) => {
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [suspect, other] = [ring[0]!, ring[7]!]

@@ -17,7 +17,7 @@ const met = (home: Home, incarnation = 1, now = 1_000): Member => {
 
 const kinds = (home: Home): string[] => home.notices().map(({ kind }) => kind)
 
-t.test('the local peer is a member from the start, on both rings', async (t) => {
+t.test('the local peer is a member from the start, and is on the hash ring', async (t) => {
   const { memberList } = new Home()
   t.equal(memberList.getByName(nameOf(0)), memberList.self)
   t.equal(memberList.getById(memberList.self.identity.id), memberList.self)
@@ -38,7 +38,7 @@ t.test('a member is visible to users once its metadata has arrived', async (t) =
   t.equal(home.memberList.liveCount, 1)
 })
 
-t.test('getOrAdd returns a known member', async (t) => {
+t.test('getOrAdd() returns an existing member without changing its state', async (t) => {
   const home = new Home()
   t.equal(met(home), home.memberList.getOrAdd(nameOf(1), 1, 9, dead, 2_000))
   t.equal(home.memberList.getByName(nameOf(1))?.state, 'alive')
@@ -93,7 +93,7 @@ t.test('other peers cannot replace the local peer', async (t) => {
   t.equal(memberList.getByName(nameOf(0)), memberList.self)
 })
 
-t.test('a member that is added as dead is not reported as started', async (t) => {
+t.test('no peer:start notice is emitted for a member that is already dead when it is added', async (t) => {
   const home = new Home()
   const member = home.memberList.getOrAdd(nameOf(1), 1, 7, { how: 'dead', agoMs: 200 }, 1_000) as Member
   home.memberList.introduce(member, bytesOf(''))
@@ -117,7 +117,7 @@ t.test('emits peer:stop once with its reason, and peer:start on revival', async 
   t.same([member.state, member.liveness.stoppedAt, home.memberList.liveCount], ['alive', Infinity, 1])
 })
 
-t.test('peer:stop has the reason left when a member leaves', async (t) => {
+t.test('the peer:stop notice has the reason "left" when a member leaves', async (t) => {
   const home = new Home()
   const member = met(home)
   home.notices()
@@ -184,7 +184,7 @@ t.test('maxPeers limits the number of members, but a new incarnation can still r
   t.ok(home.memberList.getOrAdd(nameOf(9), 1, 0, undefined, 1_000))
 })
 
-t.test('recentlyChanged returns the members changed in the last three seconds, oldest first', async (t) => {
+t.test('recentlyChanged() returns the members that changed in the last three seconds, oldest first', async (t) => {
   const home = new Home()
   const add = (i: number): Member => home.memberList.getOrAdd(nameOf(i), 1, 0, undefined, 1_000) as Member
   const [a, b, c] = [add(1), add(2), add(3)]
@@ -205,7 +205,7 @@ t.test('recentlyChanged returns the members changed in the last three seconds, o
   t.equal(home.memberList.recentlyChanged(9_000).length, 256, 'and at most 256')
 })
 
-t.test('dead members are gossiped and included in the summary for half of forgetAfterMs', async (t) => {
+t.test('dead members are gossiped and included in the state checksum for half of forgetAfterMs', async (t) => {
   const home = new Home({ forgetAfterMs: 1_000 })
   const alone = home.memberList.getSummaryHash(1_000)
   const member = met(home)
@@ -224,7 +224,7 @@ t.test('dead members are gossiped and included in the summary for half of forget
   t.equal(home.memberList.getSummaryHash(2_500), alone)
 })
 
-t.test('a forgotten member leaves nothing in the expiry queue or the summary', async (t) => {
+t.test('a forgotten member leaves nothing in the expiry queue or the state checksum', async (t) => {
   const home = new Home()
   const alone = home.memberList.getSummaryHash(1_000)
   const member = met(home)
@@ -252,7 +252,7 @@ t.test('a new incarnation of the local peer replaces the previous one', async (t
   )
 })
 
-t.test('at maxPeers, a live peer evicts the member that stopped first', async (t) => {
+t.test('at maxPeers, a new live peer replaces the member that departed earliest', async (t) => {
   const home = new Home({ maxPeers: 2 })
   const add = (i: number): Member => home.memberList.getOrAdd(nameOf(i), 1, 1, undefined, 0) as Member
   const [first, second] = [add(1), add(2)]
@@ -302,7 +302,7 @@ t.test('after a partition of any length, notices report the keys that changed', 
   }
 })
 
-t.test('a joining peer remembers a full list of obsolete logs, up to a limit', async (t) => {
+t.test('while a peer is joining, it remembers up to maxPeers additional obsolete logs to ignore', async (t) => {
   const { memberList } = new Home({ maxPeers: 6_000 })
   memberList.isJoining = true
   const ids = Array.from({ length: 11_000 }, (_, id) => id)

@@ -8,7 +8,7 @@ import { LivenessState } from '../../../lib/gossip/membership/member-state/liven
 import { ReplicationState } from '../../../lib/gossip/membership/member-state/replication-state.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
-t.test('a suspect is live; dead peers and peers that left are not', async (t) => {
+t.test('isLive is true for alive and suspected members, and false for those that died or left', async (t) => {
   const member = stranger(nameOf(1))
   const living = (['alive', 'suspect', 'dead', 'left'] as const).filter((state) => {
     member.state = state
@@ -27,7 +27,7 @@ t.test('metadata and capabilities advance maxVersion before a member has a log',
   t.equal(member.maxVersion, 2)
 })
 
-t.test('members share each initial state object until they first write to it', async (t) => {
+t.test('members share frozen default state objects, and copy each one on first write', async (t) => {
   const writes = {
     liveness: (member: Member) => LivenessState.markProbed(member, 7),
     connection: (member: Member) => ConnectionState.addToBacklog(member, thresholds.highWaterMarkBytes),
@@ -45,7 +45,7 @@ t.test('members share each initial state object until they first write to it', a
   t.notOk(other.connection.hasBacklog)
 })
 
-t.test('resets allocate no state', async (t) => {
+t.test("resetting a member's default state allocates no new objects", async (t) => {
   const member = stranger(nameOf(1))
   ConnectionState.clearBacklog(member)
   ReplicationState.resetLocalVersions(member)
@@ -63,7 +63,7 @@ t.test('only a new incarnation lowers the acknowledged version', async (t) => {
   t.equal(member.replication.ackedVersion, 0)
 })
 
-t.test('a backlog is ignored below the size at which the transport reports a drain', async (t) => {
+t.test('a backlog is classified relative to the high-water mark, and ignored below half of it', async (t) => {
   const high = thresholds.highWaterMarkBytes
   const levels = [high / 2 - 1, high / 2, high, 4 * high, 4 * high + 1].map((bytes) => {
     const member = stranger(nameOf(1))

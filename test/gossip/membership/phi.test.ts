@@ -21,7 +21,7 @@ function phiBySumming(z: number): number {
   return (z * z) / 2 / Math.LN10 - Math.log10(tail)
 }
 
-t.test('zScoreToPhi matches the normal distribution to six digits, for large deviations too', async (t) => {
+t.test('zScoreToPhi() matches the normal distribution to six digits, even for large deviations', async (t) => {
   for (const z of [-6, -3, -1, -0.1, 0, 0.1, 0.5, 1, 2, 3, 5, 8, 12, 20, 30]) {
     const [phi, reference] = [zScoreToPhi(z), phiBySumming(z)]
     t.ok(Math.abs(phi - reference) <= 1e-6 * Math.max(1, reference), `${z}: ${phi} and ${reference}`)
@@ -45,7 +45,7 @@ t.test('phi never decreases while no heartbeat arrives', async () => {
   )
 })
 
-t.test('phi reaches the threshold at the deadline', async () => {
+t.test('phi reaches the threshold at the time that deadline() returns', async () => {
   const intervals = fc.array(fc.integer({ min: 1, max: 3_000 }), { maxLength: 150 })
   assertProperty(
     fc.property(intervals, fc.double({ min: 0.5, max: 300, noNaN: true }), (intervals, threshold) => {
@@ -68,7 +68,7 @@ t.test('phi is 0 before the first heartbeat', async (t) => {
   t.equal(detector.phi(1e9), 0)
 })
 
-t.test('expect restarts the timer without recording an interval', async (t) => {
+t.test('expect() restarts the timer without recording an interval', async (t) => {
   const [expected, beaten] = [new PhiAccrualDetector(), new PhiAccrualDetector()]
   expected.expect(5_000)
   beaten.heartbeat(5_000)
@@ -87,7 +87,7 @@ t.test('phi stays low when a regular heartbeat is slightly late, and during an a
   t.equal(patient.phi(101_625), strict.phi(100_625))
 })
 
-t.test('extra heartbeats do not change the deadline for an observer that expects every second one', async (t) => {
+t.test('extra heartbeats do not move the deadline of an observer that expects every other heartbeat', async (t) => {
   const [regular, busy] = [new PhiAccrualDetector(), new PhiAccrualDetector()]
   for (const detector of [regular, busy]) detector.expect(0)
   for (let now = 1_000; now <= 50_000; now += 1_000) {
@@ -119,7 +119,7 @@ t.test('intervals older than the sample window are ignored', async (t) => {
   t.equal(detector.phi(now + 250), fresh.phi(then + 250))
 })
 
-t.test("forgive discounts the observer's own stall from the time since the last heartbeat", async (t) => {
+t.test("forgive() subtracts the observer's own stall from the time since the last heartbeat", async (t) => {
   const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
   detector.heartbeat(0)
   const usual = detector.phi(600)
@@ -137,7 +137,7 @@ t.test('repeated heartbeats with the same timestamp record no interval', async (
   t.equal(detector.phi(1_000), before.phi(1_000))
 })
 
-t.test('one long outage does not hide the next', async (t) => {
+t.test('one long outage does not delay the detection of the next one', async (t) => {
   const detector = new PhiAccrualDetector({ firstIntervalMs: 1_000 })
   let now = 0
   for (let i = 0; i < 100; i++) detector.heartbeat((now += 1_000))

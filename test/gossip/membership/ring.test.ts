@@ -44,7 +44,7 @@ function broadcast(
   return got
 }
 
-t.test('arcs that exclude some members reach each remaining member exactly once', async () => {
+t.test('a broadcast that excludes some members reaches each remaining member exactly once', async () => {
   assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 9 }), fc.array(fc.nat()), (members, which, count, picks) => {
       const [origin, ...others] = members as [Member, ...Member[]]
@@ -63,7 +63,7 @@ t.test('arcs that exclude some members reach each remaining member exactly once'
   )
 })
 
-t.test('a broadcast reaches every other member exactly once, on either ring, with any number of arcs', async () => {
+t.test('a broadcast reaches every other member exactly once, on either ring and with any fan-out', async () => {
   assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), fc.nat(), (members, which, arcs, pick) => {
       const origin = members[pick % members.length] as Member
@@ -110,7 +110,7 @@ t.test('unreachable members do not prevent a broadcast from reaching the others'
   )
 })
 
-t.test('an arc has an unreachable head only if all its members are unreachable', async () => {
+t.test('the relay chosen for a ring segment is reachable, unless no member of the segment is', async () => {
   assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 20 }), fc.func(fc.boolean()), (members, which, count, coin) => {
       const [origin] = members as [Member]
@@ -172,7 +172,7 @@ t.test('a broadcast neither loops nor floods when members have different views o
   )
 })
 
-t.test('following and preceding are inverses of each other', async () => {
+t.test('following() and preceding() are inverses of each other', async () => {
   assertProperty(
     fc.property(some, which, fc.integer({ min: 1, max: 12 }), (members, which, count) => {
       const ring = ringOf(which, members)
@@ -208,7 +208,7 @@ t.test('members are ordered by position, regardless of the order of additions an
   )
 })
 
-t.test('a ring with one member has no neighbors and no arcs', async (t) => {
+t.test('a ring with one member has no neighbors and no segments to broadcast to', async (t) => {
   const [self] = everybody as [Member]
   const ring = ringOf(0, [self])
   t.same(ring.following(self, 8), [])

@@ -13,7 +13,7 @@ for (const { version, commit } of mixedClusterReleases) {
     return sim
   }
 
-  t.test(`peers with refused connections do not make upgraded peers drop others, alongside ${version}`, async (t) => {
+  t.test(`upgraded peers reject false death reports caused by refused connections, alongside ${version}`, async (t) => {
     const sim = await formed()
     const drops = dropsOf(sim, [4, 5, 6, 7], [1, 2, 4, 5, 6, 7])
     refuseAll(sim, [0, 3])
@@ -37,7 +37,7 @@ for (const { version, commit } of mixedClusterReleases) {
   })
 }
 
-t.test('healthy peers do not drop each other when traffic for 4 of 128 peers is delayed twice', async (t) => {
+t.test('healthy peers do not declare each other dead when traffic for 4 of 128 peers is delayed twice', async (t) => {
   const sim = new Simulation({ peers: 128 })
   await sim.run(15_000)
   const drops = dropsOf(sim, from(4, sim))

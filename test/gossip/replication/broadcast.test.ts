@@ -19,7 +19,7 @@ function routes(cluster: Cluster): number[] {
 
 const times = (count: number, value: number): number[] => Array.from({ length: count }, () => value)
 
-long('with up to 64 other peers, the origin sends a key directly, then resends it on the second ring', async (t) => {
+long('with up to 64 other peers, the writer sends a key directly, then relays a second copy on a ring', async (t) => {
   const cluster = Cluster.formed(8)
   const one = cluster.peers[0]!
   const others = cluster.peers.slice(1)
@@ -44,7 +44,7 @@ t.test('only the latest of several datagrams sent within 10 ms is resent', async
   t.same(routes(cluster), [...times(15, 2), ...times(3, 1)])
 })
 
-t.test('a key that is lost on its way to a peer arrives with the second copy', async (t) => {
+t.test('a key whose first broadcast is lost arrives with the redundant second copy', async (t) => {
   const cluster = Cluster.formed(8)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
   cluster.cut(one, other)
@@ -56,7 +56,7 @@ t.test('a key that is lost on its way to a peer arrives with the second copy', a
   t.equal(other.get(one, 'k'), '1')
 })
 
-t.test('a leaving peer first resends the entries that it had sent directly', async (t) => {
+t.test('a peer sends the redundant second copy of its latest writes before it leaves', async (t) => {
   const cluster = Cluster.formed(8)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
   cluster.cut(one, other)
@@ -90,7 +90,7 @@ function burst(cluster: Cluster, origin: Peer): void {
 }
 
 for (const size of [20, 100]) {
-  long(`a burst reaches each of ${size} peers by broadcast alone`, async (t) => {
+  long(`a burst of writes reaches each of ${size} peers by broadcast, without needing repair`, async (t) => {
     const cluster = Cluster.formed(size)
     const [origin, ...others] = cluster.peers as [Peer, ...Peer[]]
     // Stall the relays so that each reads many batches in one event loop iteration.
@@ -105,7 +105,7 @@ for (const size of [20, 100]) {
   })
 }
 
-long('a burst waits 100 ms for a congested connection, then bypasses it', async (t) => {
+long('a burst of writes waits 100 ms for a congested connection, then bypasses it', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
@@ -119,7 +119,7 @@ long('a burst waits 100 ms for a congested connection, then bypasses it', async 
   }
 })
 
-long('a slow connection that keeps draining does not throttle the other peers', async (t) => {
+long('one slow but progressing connection does not throttle broadcasts to the other peers', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]

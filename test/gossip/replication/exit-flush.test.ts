@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
-t.test('flushAtExit resends unacknowledged datagrams over a connection, even if they exceed one batch', async (t) => {
+t.test('flushAtExit() resends unacknowledged datagrams over a connection, even if they exceed one batch', async (t) => {
   const cluster = Cluster.formed(2)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
   cluster.udp = false
@@ -16,7 +16,7 @@ t.test('flushAtExit resends unacknowledged datagrams over a connection, even if 
   t.strictSame([plan, other.keys(one).length], [{ kind: 'awaited', readers: [other.name] }, 150])
 })
 
-t.test('flushAtExit waits for no reader if it cannot resend all unacknowledged writes', async (t) => {
+t.test('flushAtExit() reports an incomplete flush if the unacknowledged writes exceed 4 MiB', async (t) => {
   const cluster = Cluster.formed(2)
   const one = cluster.peers[0]!
   cluster.cut(one, cluster.peers[1]!)
@@ -31,7 +31,7 @@ t.test('flushAtExit waits for no reader if it cannot resend all unacknowledged w
   t.strictSame(planAfter(80, 90), { kind: 'incomplete' })
 })
 
-t.test('flushAtExit sends writes from before the join that the partner has only been offered', async (t) => {
+t.test('flushAtExit() sends writes made before the join that the seed has not pulled yet', async (t) => {
   const cluster = Cluster.formed(1)
   const [server, script] = [cluster.peers[0]!, cluster.add()]
   server.streamBytesPerMs = 100
@@ -45,7 +45,7 @@ t.test('flushAtExit sends writes from before the join that the partner has only 
   t.strictSame([plan, server.keys(script).length], [{ kind: 'awaited', readers: [server.name] }, 100])
 })
 
-t.test('flushAtExit does not wait for a reader that is excluded from broadcasts', async (t) => {
+t.test('flushAtExit() does not wait for a laggard that is excluded from broadcasts', async (t) => {
   const cluster = Cluster.formed(3)
   const [writer, slow, fast] = cluster.peers as [Peer, Peer, Peer]
   slow.streamBytesPerMs = 20

@@ -40,7 +40,7 @@ const slowed = (bytesPerSecond: number): FlowControl => {
 
 const about = (actual: number, expected: number): boolean => Math.abs(actual - expected) <= expected / 1_000 + 1
 
-t.test('the rate drops after two reports in a row that most partners lack an update older than 1 s', async (t) => {
+t.test('the rate limit drops after two receipts in a row show that readers lag by more than 1 s', async (t) => {
   const flow = sending(10 * mega)
   flow.recordReceipt('a', 1, 10_000)
   t.ok(flow.rate >= rateFirst, 'one report can be chance')
@@ -50,7 +50,7 @@ t.test('the rate drops after two reports in a row that most partners lack an upd
   t.ok(about(flow.rate, 7.5 * mega * Math.exp(-0.25)), String(flow.rate / mega))
 })
 
-t.test('one slow partner among several does not change the rate', async (t) => {
+t.test('one slow reader among several does not lower the rate limit', async (t) => {
   for (const others of [['b', 'c'], ['b']]) {
     const flow = sending(10 * mega)
     for (let now = 10_000; now <= 12_000; now += 500) {
@@ -66,7 +66,7 @@ t.test('one slow partner among several does not change the rate', async (t) => {
   t.ok(young.rate >= rateFirst, 'the missing update is less than a second old')
 })
 
-t.test('reports about an idle peer do not change its rate', async (t) => {
+t.test('receipts do not change the rate limit of an idle writer', async (t) => {
   const flow = slowed(10 * mega)
   const { rate } = flow
   t.ok(flow.isIdle(60_000))
@@ -74,14 +74,14 @@ t.test('reports about an idle peer do not change its rate', async (t) => {
   t.equal(flow.rate, rate)
 })
 
-t.test('outdated reports are ignored', async (t) => {
+t.test('outdated receipts from readers that kept up do not prevent the rate limit from dropping', async (t) => {
   const flow = sending(10 * mega)
   for (const other of ['b', 'c', 'd']) flow.recordReceipt(other, 2, 6_000)
   hearsBehind(flow, ['a'])
   t.ok(flow.rate < 10 * mega)
 })
 
-t.test('the rate grows in doubling steps until partners fall behind', async (t) => {
+t.test('the rate limit grows in doubling steps until readers fall behind', async (t) => {
   const flow = slowed(10 * mega)
   const { rate } = flow
   const grown = [1, 2, 3].map((i) => {
@@ -96,13 +96,13 @@ t.test('the rate grows in doubling steps until partners fall behind', async (t) 
   t.equal(flow.rate - after, 16 << 10, 'the second step')
 })
 
-t.test('a peer that sends little is not slowed down, however far a partner lags', async (t) => {
+t.test('a writer that sends little is not slowed down, however far a reader lags', async (t) => {
   const flow = sending(1_000)
   for (let i = 0; i < 10; i++) hearsBehind(flow, ['a'], 10_000 + i * 1_000)
   t.ok(flow.rate >= rateFirst)
 })
 
-t.test('the rate stays within its bounds', async (t) => {
+t.test('the rate limit stays between its minimum and maximum', async (t) => {
   const flow = sending(mega)
   for (let now = 10_000; now < 40_000; now += 500) {
     flow.spend(mega, now)
@@ -116,7 +116,7 @@ t.test('the rate stays within its bounds', async (t) => {
   t.equal(flow.rate, maxRate)
 })
 
-t.test("a peer whose rate has never dropped does not adopt a slow partner's rate", async (t) => {
+t.test("a peer whose rate limit has never dropped does not adopt a slower peer's limit", async (t) => {
   const [fresh, tested] = [new FlowControl(), slowed(10 * mega)]
   const { rate } = tested
   tested.share(0, fresh.rate, 60_000)
@@ -125,7 +125,7 @@ t.test("a peer whose rate has never dropped does not adopt a slow partner's rate
   t.equal(fresh.rate, rateFirst)
 })
 
-t.test('partners share the total rate by demand, and the total stays the same', async () => {
+t.test('two peers split their combined rate limit according to how much each writes', async () => {
   const bytes = fc.integer({ min: 10_000, max: 100 * mega })
   assertProperty(
     fc.property(bytes, bytes, bytes, bytes, (beforeA, beforeB, madeA, madeB) => {
@@ -153,7 +153,7 @@ t.test('partners share the total rate by demand, and the total stays the same', 
   )
 })
 
-t.test('after a decrease, partners cannot raise the rate for five seconds', async (t) => {
+t.test("after the rate limit drops, another peer's higher limit cannot raise it for five seconds", async (t) => {
   const flow = slowed(10 * mega)
   const { rate } = flow
   flow.share(0, 100 * mega, 4_999)
@@ -162,7 +162,7 @@ t.test('after a decrease, partners cannot raise the rate for five seconds', asyn
   t.ok(flow.rate > rate)
 })
 
-t.test('demand decays exponentially over time', async (t) => {
+t.test('the estimated write rate decays exponentially over time', async (t) => {
   const flow = new FlowControl()
   flow.recordWrite(2_000, 0)
   t.equal(flow.demand(0), 1_000)
@@ -170,7 +170,7 @@ t.test('demand decays exponentially over time', async (t) => {
   t.ok(flow.demand(60_000) < 1e-6)
 })
 
-t.test('demand converges to the rate of a steady stream of writes', async (t) => {
+t.test('the estimated write rate converges to the actual rate of a steady stream of writes', async (t) => {
   const flow = new FlowControl()
   for (let now = 0; now <= 20_000; now += 10) flow.recordWrite(1_000, now)
   t.ok(Math.abs(flow.demand(20_000) - 100_000) < 2_000, String(flow.demand(20_000)))
@@ -199,7 +199,7 @@ t.test('the bytes sent never exceed the rate limit by more than one burst and on
   )
 })
 
-t.test('readyAt returns the time at which an overdrawn allowance has recovered', async (t) => {
+t.test('readyAt() returns the time at which the rate limit allows sending again', async (t) => {
   const flow = slowed(5_000)
   const allowed = flow.allowance(1_000)
   t.equal(flow.readyAt(1_000), 1_000)
@@ -211,25 +211,25 @@ t.test('readyAt returns the time at which an overdrawn allowance has recovered',
   t.equal(flow.readyAt(1_501), 1_501)
 })
 
-t.test('the allowance is overdrawn by at most one burst, which keeps delays short', async (t) => {
+t.test('an oversized message overdraws the rate limit by at most one burst, which keeps delays short', async (t) => {
   const flow = slowed(5_000)
   flow.allowance(1_000)
   flow.spend(100 * mega, 1_000)
   t.equal(flow.readyAt(1_000), 5_000)
 })
 
-t.test('the message size is capped at one burst and at the given limit', async (t) => {
+t.test('messageBytes() caps the message size at one burst and at the given limit', async (t) => {
   t.equal(slowed(5_000).messageBytes(60 << 10), 16 << 10)
   t.equal(new FlowControl().messageBytes(60 << 10), 60 << 10)
 })
 
-t.test('the backlog is capped at one second of sending and at the given limit', async (t) => {
+t.test('backlogBudget() caps the backlog at one second of sending and at the given limit', async (t) => {
   t.ok(about(slowed(10 * mega).backlogBudget(100 * mega), 7.5 * mega))
   t.equal(slowed(10 * mega).backlogBudget(mega), mega)
   t.equal(slowed(5_000).backlogBudget(mega), 16 << 10)
 })
 
-t.test("a partner's claimed rate is limited to the maximum", async (t) => {
+t.test('an excessive rate limit reported by another peer is capped at the maximum', async (t) => {
   const [flow, honest] = [new FlowControl(), new FlowControl()]
   flow.share(0, Number.MAX_SAFE_INTEGER, 0)
   honest.share(0, maxRate, 0)
@@ -238,7 +238,7 @@ t.test("a partner's claimed rate is limited to the maximum", async (t) => {
   t.ok(flow.rate >= minRate)
 })
 
-t.test('lagMs is the age of the oldest update that any partner recently lacked', async (t) => {
+t.test('lagMs() returns the age of the oldest update that any reader was recently missing', async (t) => {
   const flow = sending(10 * mega)
   t.equal(flow.lagMs(10_000), 0)
   flow.recordReceipt('a', 2, 10_000)
@@ -252,7 +252,7 @@ t.test('lagMs is the age of the oldest update that any partner recently lacked',
   t.equal(flow.lagMs(13_050), 0)
 })
 
-t.test('waiting for the local rate limit does not lower that limit', async (t) => {
+t.test("a backlog caused by the writer's own rate limit does not keep that limit low", async (t) => {
   const cluster = Cluster.formed(2)
   const [writer] = cluster.peers as [Peer]
   const rateAfter = (streamBytesPerMs: number, ms: number): number => {

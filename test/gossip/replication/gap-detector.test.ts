@@ -50,7 +50,7 @@ for (const kind of ['heartbeat', 'digest']) {
   })
 }
 
-t.test('a broadcast of known entries delays a repair only if an earlier release is present', async (t) => {
+t.test('a broadcast with only duplicate entries postpones repair only if an earlier release is present', async (t) => {
   const isIncoming = (isOn: boolean): boolean => {
     const member = new Member(getIdentity('127.0.0.1:1', 1))
     const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { onBroadcast: () => undefined } }

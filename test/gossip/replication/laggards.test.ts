@@ -20,7 +20,7 @@ function overload(sim: Simulation, reader: number, write = kinds.keys.write as (
 }
 
 for (const name of ['keys', 'entries of a map'] as const) {
-  long(`a reader that lags behind ${name} gets offers instead of broadcasts until it recovers`, async (t) => {
+  long(`a reader that lags behind on ${name} is excluded from broadcasts until it recovers`, async (t) => {
     const { write, watch } = kinds[name]
     const sim = await formed(t, { peers: 3 })
     const [writer, slow, fast] = sim.peers as [Telepathine, Telepathine, Telepathine]
@@ -99,7 +99,7 @@ const jointStops = {
 }
 
 for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
-  long(`a reader that lags behind ${name} gets the later writes when all other peers stop`, async (t) => {
+  long(`a reader that lags behind ${name} still gets the later writes when all other peers stop`, async (t) => {
     const story = { ticks: 30, ...rest }
     const { sim, writer, slow, delays } = await tickBesideMap(t, story)
     await Promise.all(sim.peers.filter((peer) => peer !== slow).map((peer) => peer.stop()))
@@ -110,7 +110,7 @@ for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
   })
 }
 
-t.test('events overtake large map entries as soon as those are removed from the log', async (t) => {
+t.test("events to a slow reader overtake large map entries once those are removed from the writer's log", async (t) => {
   const story = { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 100e3, first: 8 }, ticks: 30 }
   const { delays } = await tickBesideMap(t, story)
   t.ok(delays.length > 25 && Math.max(...delays) < 2_500, `${delays.length} events, up to ${Math.max(...delays)} ms`)
@@ -143,7 +143,7 @@ t.test('two map writers on high-latency links stop concurrently within seven rou
   t.equal(sim.peers[2]!.map('m').size, 200)
 })
 
-long('a large map entry is usually pulled in full rather than fetched again by table repair', async (t) => {
+long("a large map entry is usually pulled from the writer's log rather than resent by table repair", async (t) => {
   const arrivals = new Arrivals(t)
   for (const i of range(6)) {
     const sim = await formed(t, { peers: 6, seed: i + 1 })
@@ -197,7 +197,7 @@ t.test('a member that catches up between stalls is not treated as a laggard', as
   t.equal(laggards.current(4_000).size, 0)
 })
 
-long('relays also skip a laggard, but no other peer', async (t) => {
+long('relays skip a laggard when they forward broadcasts, but skip no other peer', async (t) => {
   const sim = await formed(t, { peers: 24 })
   const arrivals = new Arrivals(t)
   const writer = sim.peers[0]!
@@ -267,7 +267,7 @@ function heedDrain(sim: Simulation, count: number) {
 }
 
 for (const readers of [1, 3]) {
-  long(`a writer that waits for drain slows down for ${readers} slow readers, which miss nothing`, async (t) => {
+  long(`a writer that waits for the drain event slows down for ${readers} slow readers`, async (t) => {
     const sim = await formed(t, { peers: readers + 1 })
     throttle(sim, range(readers + 1).slice(1), 500_000)
     const { tallies } = heedDrain(sim, 1_200)
@@ -276,7 +276,7 @@ for (const readers of [1, 3]) {
   })
 }
 
-long('broadcasts that a receiver cannot apply yet do not starve its pull', async (t) => {
+long('a reader that missed updates makes progress even while newer broadcasts compete for its link', async (t) => {
   for (const i of range(4)) {
     const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [10, 12] })
     const [writer, reader] = sim.peers as [Telepathine, Telepathine]
@@ -319,7 +319,7 @@ long('a reader does not pull entries that are already arriving in order by broad
   t.ok(arrivals.bytes({ kind: 'part' }) < 0.05 * 4 * 55 * 20_000, `${arrivals.bytes({ kind: 'part' })} bytes`)
 })
 
-t.test('a stopping writer sends the rest of its log without waiting for pull windows', async (t) => {
+t.test('a stopping writer sends the rest of its log without waiting for pull requests', async (t) => {
   const sim = await formed(t, { peers: 2, latencyMs: [40, 50] })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
   sim.partition([1])
@@ -376,7 +376,7 @@ t.test('a shutdown hands off the last write to a lagging reader', async (t) => {
   t.ok(hasLast)
 })
 
-t.test('the writer and the reader both log a sustained lag and the recovery from it', async (t) => {
+t.test('the writer and the reader each log a warning about a sustained lag, and a message when it ends', async (t) => {
   const log = new Logged()
   const sim = await formed(t, { peers: 3, options: { logger: log } })
   const [writer, slow] = sim.peers.map(({ name }) => name)

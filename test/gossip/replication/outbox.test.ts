@@ -46,7 +46,7 @@ t.test('the largest datagram fills an MTU of 1,280, including encryption and IPv
   t.equal(office.sent()!.bytes.length + sealOverheadBytes + 40 + 8, 1_280)
 })
 
-t.test('after three datagrams without a response, small messages use the connection until one arrives', async (t) => {
+t.test('after three datagrams get no response, small messages use the connection until one arrives', async (t) => {
   const office = new Office()
   for (const _ of [1, 2, 3]) {
     t.equal(office.send(10), 'datagram')
@@ -58,7 +58,7 @@ t.test('after three datagrams without a response, small messages use the connect
   t.equal(office.member.connection.datagramResponseAt, 5_000)
 })
 
-t.test('bytes sent over a connection are treated as queued until the host reports otherwise', async (t) => {
+t.test('bytes sent over a connection are added to its backlog, but datagrams are not', async (t) => {
   const office = new Office()
   office.outbox.stream('repair', nameOf(1), [new Uint8Array(thresholds.highWaterMarkBytes - 21), new Uint8Array(20)])
   office.outbox.datagram('repair', nameOf(1), [new Uint8Array(100)])

@@ -2,7 +2,7 @@ import t from 'tap'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail } from '../fixtures/failures.js'
 
-t.test('without UDP, a key still reaches the arc of a relay that has just crashed', async (t) => {
+t.test('without UDP, a key still reaches all live peers if some relays have just crashed', async (t) => {
   const cluster = Cluster.formed(30, { udp: false })
   const origin = cluster.peers[1]!
   for (const victim of cluster.peers.slice(20)) victim.crash()

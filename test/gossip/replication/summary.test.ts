@@ -22,7 +22,7 @@ const numberOf = (versions: readonly number[]): number => {
   return summary.value(all)
 }
 
-t.test('the summary depends on the versions, not on the order of changes', async () => {
+t.test('the state checksum depends on the log versions, not on the order of changes', async () => {
   const moves = fc.array(fc.record({ who: fc.nat(2), by: fc.integer({ min: 1, max: 2 ** 40 }), look: fc.boolean() }), {
     maxLength: 50,
   })
@@ -41,7 +41,7 @@ t.test('the summary depends on the versions, not on the order of changes', async
   )
 })
 
-t.test('different states have different 48-bit summaries', async () => {
+t.test('different log versions produce different 48-bit checksums', async () => {
   const versions = fc.array(fc.nat(1_000), { minLength: 3, maxLength: 3 })
   assertProperty(
     fc.property(versions, versions, (a, b) => {
@@ -53,7 +53,7 @@ t.test('different states have different 48-bit summaries', async () => {
   )
 })
 
-t.test('a different incarnation produces a different summary', async (t) => {
+t.test('a different incarnation produces a different checksum', async (t) => {
   const numbers = [1, 2].map((incarnation) => {
     const summary = new Summary()
     move(summary, stranger(nameOf(1), incarnation), 5)
@@ -62,7 +62,7 @@ t.test('a different incarnation produces a different summary', async (t) => {
   t.not(numbers[0], numbers[1])
 })
 
-t.test('the summary includes whether a member is alive', async (t) => {
+t.test('the checksum changes when a member dies, but not when it is only suspected', async (t) => {
   const summary = new Summary()
   const [a] = trio() as [Member]
   move(summary, a, 3)
@@ -75,7 +75,7 @@ t.test('the summary includes whether a member is alive', async (t) => {
   t.not(summary.value(all), alive)
 })
 
-t.test('an excluded member does not affect the summary, and can be included again', async (t) => {
+t.test('an excluded member does not affect the checksum, and can be included again', async (t) => {
   const summary = new Summary()
   const [a, b] = trio() as [Member, Member]
   move(summary, a, 3)
@@ -92,12 +92,12 @@ t.test('an excluded member does not affect the summary, and can be included agai
   t.equal(summary.value(all), both)
 })
 
-t.test('the summary is zero when there are no members', async (t) => {
+t.test('the checksum is zero when there are no members', async (t) => {
   t.equal(new Summary().value(all), 0)
   t.not(numberOf([0, 0, 0]), 0, 'a member with version 0 counts')
 })
 
-t.test('the latest 64 summaries are remembered', async (t) => {
+t.test('wasRecent() recognizes the latest 64 checksums', async (t) => {
   const summary = new Summary()
   const [a] = trio() as [Member]
   const numbers: number[] = []

@@ -209,7 +209,7 @@ t.test('a relay cannot shorten the TTL of a key that the receiver already has, o
   t.equal(late.space?.get('mood', now)?.deadline, now + 100_000, "no longer than the owner's lifetime")
 })
 
-t.test('an expired key is relayed as its owner signed it until it is garbage-collected', async (t) => {
+t.test('an expired key is relayed with a valid signature until it is garbage-collected', async (t) => {
   const { owner, honest, newcomer } = new Scene(true)
   const later = now + 200_000
   for (const holder of [owner, honest]) holder.home.expire(later)
@@ -241,7 +241,7 @@ t.test('a peer that missed a garbage-collected tombstone resyncs only with the o
   t.strictSame([...honest.visible(later).keys()], ['shape', 'mood'])
 })
 
-t.test('a peer accepts a report of its own higher incarnation only if it is signed', async (t) => {
+t.test('a peer accepts a report that it had a higher incarnation only if the report is validly signed', async (t) => {
   for (const signed of [true, false]) {
     const scene = new Scene(signed)
     const bytes = scene.forge(() => {}, 9, 'own')
@@ -309,7 +309,7 @@ function repaired(
   return { ...(picture(holder) as object), beat: 0, position: holder.position.max }
 }
 
-long('flipping any single bit of a delta does not change the final state', async () => {
+long("flipping any single bit of a signed delta does not change the receiver's state after repair", async () => {
   const { owner } = new Scene(true)
   const bytes = owner.delta(0, 10_000, true, now) as Uint8Array
   const right = repaired(owner, bytes)
@@ -366,7 +366,7 @@ t.test('a signature is not valid for another incarnation, name or cluster', asyn
   }
 })
 
-t.test('a relay cannot claim a GC version beyond the last version that the owner signed', async (t) => {
+t.test('a relay cannot claim that tombstones were garbage-collected beyond the last signed version', async (t) => {
   const scene = new Scene(true)
   scene.loot.log.gcVersion = 2 ** 40
   t.throws(() => scene.newcomer.take(scene.passOn(0), now, nameOfHostile), { message: /beyond what its owner signed/ })
@@ -388,7 +388,7 @@ t.test('a replica expires a key by its local clock, even if the key has already 
   )
 })
 
-t.test('one signature covers a batch, and most entries need about one hash', async (t) => {
+t.test('one signature covers a batch of entries, and the overhead is about one hash per entry', async (t) => {
   const provider = new VirtualSignatureProvider(nameOfOwner)
   let signatures = 0
   const signer = provider.signer()

@@ -86,7 +86,7 @@ t.test('inner nodes are hashed with a separate prefix, so they cannot be mistake
   t.not(leafPrefix, 1)
 })
 
-t.test('consecutive leaves need about one hash each', async (t) => {
+t.test('the audit paths of consecutive leaves take about one hash per leaf', async (t) => {
   const { bytes } = written(
     256,
     Array.from({ length: 256 }, (_, i) => i),

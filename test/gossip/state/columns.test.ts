@@ -18,7 +18,7 @@ t.test('a column retains every cell that is set, regardless of its initial capac
   }
 })
 
-t.test('indexOf finds a value in any range, across pages and beyond the allocated capacity', async (t) => {
+t.test('indexOf() finds a value in any range, across pages and beyond the allocated capacity', async (t) => {
   overrideChecks(t, true, { pageBits: 4 })
   const column = new Column(0)
   const cells = [0, 15, 16, 34, 70]
@@ -29,13 +29,13 @@ t.test('indexOf finds a value in any range, across pages and beyond the allocate
   t.strictSame(ranges.filter(isWrong), [])
 })
 
-t.test('set throws for an index of -1 or NaN, as returned by a failed row lookup', async (t) => {
+t.test('set() throws for an index of -1 or NaN, as returned by a failed row lookup', async (t) => {
   for (const index of [-1, NaN]) {
     for (const Type of [Column, FloatColumn]) t.throws(() => new Type(8).set(index, 1), /broken invariant/)
   }
 })
 
-t.test('a column keeps its type and grows again after it has freed memory', async (t) => {
+t.test('a float column can grow again after truncate(), and still stores fractions', async (t) => {
   const column = new FloatColumn(6)
   for (const [index, value] of [0.5, 1, 2, 3, 4.5, 5].entries()) column.set(index, value)
   const cells = (): number[] => [0, 1, 2, 3, 4].map((index) => column.at(index))

@@ -40,7 +40,7 @@ t.test('a receiver that stops and restarts gets only the events that it has not 
   t.strictSame(heardBy(b), ['before', 'meanwhile'])
 })
 
-t.test('events from a sender whose clock went back arrive once, whether or not its last run is known', async (t) => {
+t.test('events arrive exactly once from a sender that restarted with its clock set back', async (t) => {
   const cluster = new Cluster()
   const remembers = cluster.add().start(1)
   const former = cluster.add().start(1_000_000, [remembers])
@@ -69,7 +69,7 @@ t.test('events from a sender whose clock went back arrive once, whether or not i
   )
 })
 
-t.test('senders whose events have expired are evicted first', async (t) => {
+t.test('when the record of delivered events is full, senders with expired events are evicted first', async (t) => {
   const heard = new DeliveredEvents(20_000)
   heard.remember(getIdentity(nameOf(0), 1).id, 7, hourMs, 0)
   for (let i = 1; i <= 20_000; i++) heard.remember(getIdentity(nameOf(i), 1).id, 3, i, i)
@@ -116,7 +116,7 @@ const outages: Record<string, (sim: Simulation, send: (sender: Telepathine) => P
 }
 
 for (const [name, outage] of Object.entries(outages)) {
-  t.test(`a member reports as missed the expired events of ${name}`, async (t) => {
+  t.test(`a peer emits events:missed for the expired events of ${name}`, async (t) => {
     const sim = await formed(t, { peers: 3, options: { forgetAfterMS: 30_000 } })
     let missed = 0
     sim.peers[1]!.on('events:missed', (_, count) => (missed += count))

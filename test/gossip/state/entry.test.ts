@@ -18,7 +18,7 @@ function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
   return cluster.add().start(cluster.now, seeds)
 }
 
-long('a members-only event reaches existing members, but not peers that join later', async (t) => {
+long('a members-only event (newcomers: false) reaches existing members, but not peers that join later', async (t) => {
   for (const size of [2, 60]) {
     const cluster = Cluster.formed(size)
     const [a, b] = cluster.peers as [Peer, Peer]
@@ -62,7 +62,7 @@ t.test('a restarted peer does not receive members-only events from before its re
   t.strictSame(heard(again), ['after'])
 })
 
-t.test('existing members receive an event that a joining peer sends immediately, even with one member', async (t) => {
+t.test('existing members receive a members-only event that a new peer sends right after starting', async (t) => {
   for (const size of [1, 5]) {
     const cluster = Cluster.formed(size)
     const [a] = cluster.peers as [Peer]
@@ -143,7 +143,7 @@ t.test('a peer receives events sent while it was partitioned, even if it has to 
   t.equal(b.keys(a).filter((key) => key.startsWith('key')).length, 5)
 })
 
-t.test('a peer that is discovered by an older peer does not receive its earlier members-only events', async (t) => {
+t.test('a new peer does not receive earlier members-only events from an older peer that dials it', async (t) => {
   const cluster = new Cluster()
   const [older, younger] = [cluster.add(), cluster.add()]
   older.start(cluster.now, [younger])
@@ -174,7 +174,7 @@ t.test('events cross a healed partition, even if the two sides had forgotten eac
   }
 })
 
-t.test('the members-only flag survives a first-release relay, whose own events reach every peer', async (t) => {
+t.test('a relay on the first release preserves the members-only flag, but cannot set it on its events', async (t) => {
   const cluster = new Cluster()
   const first = cluster.add({ capabilities: undefined })
   first.start(cluster.now)
@@ -190,7 +190,7 @@ t.test('the members-only flag survives a first-release relay, whose own events r
   t.strictSame(heard(late).toSorted(), ['all', 'unmarked'])
 })
 
-t.test('signed logs preserve the members-only flag', async (t) => {
+t.test('signed logs preserve the members-only flag of events', async (t) => {
   const cluster = new Cluster({ identified: true, udp: false })
   const add = (i: number): Peer => cluster.add({}, nameOf(i), new VirtualSignatureProvider(nameOf(i)))
   const [a, b, late] = [add(1), add(2), add(3)]

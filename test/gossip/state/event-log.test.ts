@@ -138,7 +138,7 @@ t.test('long-lived events do not retain the memory of their expired neighbors', 
   t.ok(held <= 10_000 + (64 << 10), `${held} bytes are held for 10 values of 1,000`)
 })
 
-t.test('retained memory stays close to the accounted size, whatever else the messages contained', async (t) => {
+t.test('retained memory stays close to log.bytes, even if events fill only part of each message', async (t) => {
   for (const share of [0.1, 0.26, 0.5, 0.8]) {
     const log = new EventLog()
     for (let version = 1; version <= 50; version++) {

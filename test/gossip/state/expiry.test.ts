@@ -13,7 +13,7 @@ const due = (expiry: Expiry, now: number): Timer[] => {
   return expired.splice(0)
 }
 
-t.test('every entry expires once, in order, never early and at most 16 ms late', async () => {
+t.test('every timer expires once, in order, never early and at most 16 ms late', async () => {
   const step = fc.oneof(
     fc.record({ do: fc.constant('add' as const), in: fc.integer({ min: 0, max: 2_000 }) }),
     fc.record({ do: fc.constant('drop' as const), pick: fc.nat() }),
@@ -53,7 +53,7 @@ t.test('every entry expires once, in order, never early and at most 16 ms late',
   )
 })
 
-t.test('each timer is passed to its owner, with its row', async (t) => {
+t.test("an expired timer is passed to its owner's callback, with the row number it was created with", async (t) => {
   const expiry = new Expiry()
   const rows: number[] = []
   const mine = expiry.add(owner, 100, 1)
@@ -61,7 +61,7 @@ t.test('each timer is passed to its owner, with its row', async (t) => {
   t.strictSame([due(expiry, 200), rows], [[mine], [2]])
 })
 
-t.test('an expired entry can be added again with a later deadline', async (t) => {
+t.test('an expiry callback can add a new timer with a later deadline', async (t) => {
   const expiry = new Expiry()
   expiry.add({ expire: () => void expiry.add(owner, 500) }, 100)
   expiry.run(112)
@@ -69,7 +69,7 @@ t.test('an expired entry can be added again with a later deadline', async (t) =>
   t.equal(due(expiry, 512).length, 1)
 })
 
-t.test('a bucket is dropped with its last timer', async (t) => {
+t.test('nextDue moves to the next deadline once all earlier timers are canceled', async (t) => {
   const expiry = new Expiry()
   expiry.add(owner, 16_000)
   const replaced = Array.from({ length: 3 }, () => expiry.add(owner, 3_200))

@@ -43,7 +43,7 @@ t.test('any string can be a key, and distinct strings get distinct rows', async 
   )
 })
 
-t.test('a key above the limit is not found, and cannot be added', async (t) => {
+t.test('a key over the length limit is not found, and adding it throws', async (t) => {
   const index = indexOf(7)
   const long = 'x'.repeat(maxWireKeyBytes + 1)
   t.equal(index.find(long), -1)
@@ -142,7 +142,7 @@ t.test('iteration behaves like that of a Set while rows are deleted, added and r
   t.equal(compactions, 2)
 })
 
-t.test('iteration with withLater: false visits exactly the original keys despite compactions', async (t) => {
+t.test('rows({ includeAdded: false }) visits exactly the original keys, despite compactions', async (t) => {
   const index = indexOf(1)
   const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
   for (const key of keys) index.add(key)
@@ -157,7 +157,7 @@ t.test('iteration with withLater: false visits exactly the original keys despite
   t.strictSame(seen, keys)
 })
 
-long('keys, columns and iterators match a Set between the slices of a compaction', async (t) => {
+long('the index and its iterators behave like a Set during an incremental compaction', async (t) => {
   overrideChecks(t, true, { sliceSteps: 2, minDeletedBytes: 0, pageBits: 3 })
   const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
   let gaps = 0
@@ -207,7 +207,7 @@ t.test('the number of deleted rows stays bounded even if the caller never yields
   t.ok(index.rowCount <= 17 * 20, `${index.rowCount} rows`)
 })
 
-t.test('no single change or slice reads many rows while an index grows and shrinks', async (t) => {
+t.test('each operation does a bounded amount of work while an index grows and shrinks', async (t) => {
   overrideChecks(t, false, { sliceSteps: 1 })
   const { at } = Column.prototype
   t.teardown(() => (Column.prototype.at = at))

@@ -136,7 +136,7 @@ t.test('a replica that receives an entry later does not extend its TTL', async (
   t.equal(other.value('a', start + 99), '1')
 })
 
-t.test('a delta reports changed keys, deleted keys that had a value, and events', async (t) => {
+t.test('applying a delta notifies the listener of changed keys, deletions of existing keys, and events', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('a', '1')
   owner.say('hello', 'x')
@@ -151,7 +151,7 @@ t.test('a delta reports changed keys, deleted keys that had a value, and events'
   t.same(other.reported(), [{ kind: 'removed', key: 'a' }])
 })
 
-t.test('a delta that overlaps known entries reports only the new ones', async (t) => {
+t.test('applying a delta that overlaps known entries notifies the listener of only the new ones', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('a', '1')
   owner.say('hello', 'x')
@@ -164,7 +164,7 @@ t.test('a delta that overlaps known entries reports only the new ones', async (t
   t.same(other.reported(), [{ kind: 'changed', key: 'b', value: '2', version: 3 }])
 })
 
-t.test('records stay within the byte budget, and none is beyond the reported version', async () => {
+t.test('writeRecords() stays within the byte budget, and writes nothing past the version it returns', async () => {
   const word = fc.record({
     kind: fc.constantFrom(Kind.set, Kind.tombstone, Kind.event),
     key: fc.nat(6),
@@ -195,7 +195,7 @@ t.test('records stay within the byte budget, and none is beyond the reported ver
   )
 })
 
-t.test('with atLeastOne, one record is written regardless of its size', async (t) => {
+t.test('with atLeastOne, writeRecords() writes one record even if it exceeds the byte budget', async (t) => {
   const owner = new Held()
   owner.set('a', 'x'.repeat(500))
   owner.set('b', 'y')
@@ -284,7 +284,7 @@ t.test('an event that has already expired on arrival is reported as missed', asy
   ])
 })
 
-t.test('an event that expired before the first complete copy is not reported as missed', async (t) => {
+t.test('an event that expired before a replica first copied the log is not reported as missed', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.say('e', '1', start + 8)
   other.follow(owner, start + 8)
@@ -310,7 +310,7 @@ t.test('a new incarnation renumbers its keys after the metadata, and drops tombs
   t.same(kinds(other.reported()), ['aboutPeer', 'changed', 'changed'])
 })
 
-t.test('keys can be read and written between the steps of a restart, and keep their write order', async (t) => {
+t.test('keys stay readable and writable, in write order, while an incremental log restart is running', async (t) => {
   for (let steps = 0; steps <= 6; steps++) {
     const [owner, other] = [new Held(), new Held()]
     for (const key of 'abcd') owner.set(key, 'old')
@@ -331,7 +331,7 @@ t.test('keys can be read and written between the steps of a restart, and keep th
   }
 })
 
-t.test('a restart can be started over, and a key that has expired meanwhile is reported once', async (t) => {
+t.test('a log restart can be interrupted by another, and a key that expired meanwhile is reported once', async (t) => {
   const owner = new Held()
   for (const key of 'abc') owner.set(key, 'old', key === 'a' ? start + 100 : Infinity)
   const restart = () => owner.space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, start + 200)
@@ -371,7 +371,7 @@ t.test('a cleared log has nothing left to expire', async (t) => {
   t.same([owner.space.keyed.stateBytes, owner.space.eventBytes], [0, 0])
 })
 
-t.test('a resync', async (t) => {
+t.test('a resync (copying a log again after missing garbage-collected deletions)', async (t) => {
   /** Returns an owner that has garbage-collected the tombstone of `gone`, and a replica that missed the deletion. */
   const behind = (): [Held, Held] => {
     const [owner, other] = [new Held(), new Held()]
@@ -393,7 +393,7 @@ t.test('a resync', async (t) => {
     t.equal(needsResync(owner.space, 0, 4), false, 'it has already begun')
   })
 
-  t.test('reports only the differences', async (t) => {
+  t.test('notifies the listener of only the keys that changed or were deleted', async (t) => {
     const [owner, other] = behind()
     other.follow(owner)
     t.same(
@@ -452,7 +452,7 @@ t.test('a resync', async (t) => {
     t.same(other.state(), owner.state())
   })
 
-  t.test('does not mistake a replaced entry for a deleted one when a lagging sender completes the delta', async (t) => {
+  t.test('does not mistake a replaced key for a deleted one if the sender is itself behind', async (t) => {
     const [owner, relay, other] = [new Held(), new Held(), new Held()]
     owner.set('replaced', '1')
     owner.set('gone', '2')
@@ -496,7 +496,7 @@ t.test('a resync', async (t) => {
     }
   })
 
-  t.test('applies entries that previously did not fit', async (t) => {
+  t.test('applies entries that were dropped earlier because of maxStateBytes', async (t) => {
     const [owner, relay] = [new Held(), new Held()]
     const other = new Held({ maxStateBytes: sizeOfKeyValue('old', bytesOf('1'.repeat(100))) / 2 })
     owner.set('old', '1'.repeat(100))
@@ -513,7 +513,7 @@ t.test('a resync', async (t) => {
     t.equal(other.value('no room'), '2')
   })
 
-  t.test('keeps a newer entry for a key, even if earlier entries did not fit', async (t) => {
+  t.test('does not overwrite a key with an older entry, even if entries were dropped for lack of space', async (t) => {
     const [owner, stale, other] = [new Held(), new Held(), new Held({ maxStateBytes: 300 })]
     for (const held of [owner, stale]) held.set('first', '1')
     owner.set('no room', 'x'.repeat(1_000))
@@ -527,7 +527,7 @@ t.test('a resync', async (t) => {
     t.equal(other.value('k'), 'new')
   })
 
-  t.test('does not advance gcVersion when its old tombstones are garbage-collected', async (t) => {
+  t.test('does not advance gcVersion when tombstones from before the resync are garbage-collected', async (t) => {
     const [owner, other] = [new Held(), new Held()]
     owner.set('a', '1')
     owner.delete('a')
@@ -662,7 +662,7 @@ t.test('invalid records are rejected', async (t) => {
   }, /do not rise/)
 })
 
-t.test('skipRecords ends at the same byte as readRecords', async () => {
+t.test('skipRecords() stops at the end of the encoded records', async () => {
   const word = fc.record({
     kind: fc.nat(6),
     key: fc.string({ maxLength: 10 }),
@@ -691,7 +691,7 @@ t.test('skipRecords ends at the same byte as readRecords', async () => {
   )
 })
 
-t.test('records before a truncated one stay applied', async () => {
+t.test('if a delta is truncated, the complete records before the cut are still applied', async () => {
   assertProperty(
     fc.property(fc.integer({ min: 1, max: 10 }), fc.nat(200), (count, cut) => {
       const [owner, other] = [new Held(), new Held()]

@@ -105,7 +105,7 @@ t.test('entries do not expire after the table is closed', async (t) => {
   t.equal(model.map.size, 1)
 })
 
-long('versions stay correct beyond the size at which the columns stop doubling', async (t) => {
+long('entry versions stay correct in a table with 340,000 keys', async (t) => {
   const { table } = new Model()
   const count = 340_000
   const value = bytesOf('')

@@ -36,29 +36,26 @@ function writeAround(cluster: Cluster, writer: Peer): void {
 for (const isSigned of [false, true]) {
   const signed = isSigned ? ', in signed logs' : ''
 
-  t.test(
-    `an oversized entry hides the old value and is reported, and other entries still arrive${signed}`,
-    async (t) => {
-      const { cluster, writer, limited } = pair(low, isSigned)
-      writeAround(cluster, writer)
-      t.strictSame(limited.keys(writer), ['after', 'before'])
-      t.match(limited.reported('delete'), [{ key: 'grows' }])
-      t.strictSame(
-        limited.reported('event').map(({ value }) => textOf(value)),
-        ['small'],
-      )
-      t.match(limited.reported('missed'), [{ count: 1 }])
-      const reports = Object.entries(low)
-        .reverse()
-        .map(([cause, limit]) => ({ kind: 'incomplete', owner: writer.name, by: limited.name, cause, limit }))
-      t.strictSame([limited.reported('incomplete'), writer.reported('incomplete')], [reports, reports])
-      writer.set('grows', 'small again')
-      cluster.run(100)
-      t.equal(limited.get(writer, 'grows'), 'small again')
-    },
-  )
+  t.test(`an oversized entry is reported and removes the old value, but others still arrive${signed}`, async (t) => {
+    const { cluster, writer, limited } = pair(low, isSigned)
+    writeAround(cluster, writer)
+    t.strictSame(limited.keys(writer), ['after', 'before'])
+    t.match(limited.reported('delete'), [{ key: 'grows' }])
+    t.strictSame(
+      limited.reported('event').map(({ value }) => textOf(value)),
+      ['small'],
+    )
+    t.match(limited.reported('missed'), [{ count: 1 }])
+    const reports = Object.entries(low)
+      .reverse()
+      .map(([cause, limit]) => ({ kind: 'incomplete', owner: writer.name, by: limited.name, cause, limit }))
+    t.strictSame([limited.reported('incomplete'), writer.reported('incomplete')], [reports, reports])
+    writer.set('grows', 'small again')
+    cluster.run(100)
+    t.equal(limited.get(writer, 'grows'), 'small again')
+  })
 
-  t.test(`a peer that joins through a peer with lower limits gets oversized entries elsewhere${signed}`, async (t) => {
+  t.test(`a joining peer fetches entries from elsewhere if they exceed its seed's size limits${signed}`, async (t) => {
     const { cluster, writer, limited, add } = pair(low, isSigned)
     writeAround(cluster, writer)
     const late = add({}, limited)
@@ -68,7 +65,7 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test('if the owner is gone too, a joining peer gets the rest of the log and reports the omissions', async (t) => {
+t.test('if no running peer has an oversized entry, a joining peer copies the rest and reports the gap', async (t) => {
   for (const isSigned of [false, true]) {
     const { cluster, writer, limited, add } = pair(low, isSigned)
     writeAround(cluster, writer)
@@ -96,25 +93,22 @@ t.test('no message exceeds the maxFrameBytes of a known peer', async (t) => {
   t.ok(cluster.messages.every(({ bytes }) => bytes.length <= 1 << 16))
 })
 
-t.test(
-  'a peer at its size limit reports it, causes no gaps in others, and catches up when space frees up',
-  async (t) => {
-    const { cluster, writer, limited, add } = pair({ maxStateBytes: 1 << 16 })
-    writer.set('grows', 'small')
-    for (let i = 0; i < 200; i++) writer.set(`key ${i}`, 'x'.repeat(1_000))
-    writer.set('grows', large)
-    cluster.run(1_000)
-    t.ok(limited.keys(writer).length < 130)
-    t.equal(limited.get(writer, 'grows'), undefined)
-    for (const peer of [writer, limited]) t.match(peer.reported('incomplete'), [{ cause: 'maxStateBytes' }])
-    const late = add({}, limited)
-    cluster.until(() => late.gossip.view.hasJoined, 2_000)
-    t.equal(late.keys(writer).length, 201)
-    for (let i = 0; i < 170; i++) writer.delete(`key ${i}`)
-    cluster.run(3_000)
-    t.strictSame(limited.keys(writer), writer.keys(writer))
-  },
-)
+t.test('a peer at maxStateBytes causes no gaps on other peers, and catches up after deletions', async (t) => {
+  const { cluster, writer, limited, add } = pair({ maxStateBytes: 1 << 16 })
+  writer.set('grows', 'small')
+  for (let i = 0; i < 200; i++) writer.set(`key ${i}`, 'x'.repeat(1_000))
+  writer.set('grows', large)
+  cluster.run(1_000)
+  t.ok(limited.keys(writer).length < 130)
+  t.equal(limited.get(writer, 'grows'), undefined)
+  for (const peer of [writer, limited]) t.match(peer.reported('incomplete'), [{ cause: 'maxStateBytes' }])
+  const late = add({}, limited)
+  cluster.until(() => late.gossip.view.hasJoined, 2_000)
+  t.equal(late.keys(writer).length, 201)
+  for (let i = 0; i < 170; i++) writer.delete(`key ${i}`)
+  cluster.run(3_000)
+  t.strictSame(limited.keys(writer), writer.keys(writer))
+})
 
 t.test('deleting keys frees space immediately, and their tombstones stay within a budget', async (t) => {
   const maxStateBytes = 1 << 16

@@ -10,7 +10,7 @@ function rowsOf(next: () => number): number[] {
   return rows
 }
 
-t.test('a removal moves few entries, and lookups and iteration stay correct during a sweep', async (t) => {
+t.test('each removal moves only a few entries, and reads stay correct during incremental compaction', async (t) => {
   overrideChecks(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
   const random = seededRandom(1)
   /** Maps each row to its position in the log, in log order. In this test, an entry's version equals its row number. */

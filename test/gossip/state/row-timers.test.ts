@@ -3,7 +3,7 @@ import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { RowTimers } from '../../../lib/gossip/state/row-timers.js'
 import { overrideChecks } from '../../fixtures/checks.js'
 
-t.test('timers track their rows across pages when rows are moved or truncated', async (t) => {
+t.test('timers stay attached to their rows when rows are moved between pages or truncated', async (t) => {
   overrideChecks(t, true, { pageBits: 2 })
   const [expiry, timers] = [new Expiry(), new RowTimers()]
   const held = (): number[][] =>

@@ -46,7 +46,7 @@ class Model {
   }
 }
 
-t.test('values stay intact through other changes, and use at most twice their size plus one chunk', async () => {
+t.test('values stay intact as others come and go, and use at most twice their size plus one chunk', async () => {
   const step = fc.record({
     put: fc.boolean(),
     size: fc.oneof(fc.nat(20), fc.nat(200), fc.nat(3_000)),
@@ -77,7 +77,7 @@ t.test('memory is freed after most values are released', async () => {
   }
 })
 
-t.test('a value larger than a chunk gets its own chunk, and the current chunk stays open', async (t) => {
+t.test('a value larger than a chunk gets its own chunk, and small values keep filling the current one', async (t) => {
   const model = new Model()
   const { chunk } = model.put(10)
   const large = model.put(maxChunkBytes + 1)
@@ -104,7 +104,7 @@ t.test('releasing a value twice has no effect', async (t) => {
   t.equal(kept.chunk?.live, valueHeaderBytes + 40)
 })
 
-t.test('copyValue returns an independent copy', async (t) => {
+t.test('copyValue() returns an independent copy', async (t) => {
   const model = new Model()
   const entry = model.put(5)
   const copy = copyValue(entry)

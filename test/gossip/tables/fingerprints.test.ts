@@ -11,7 +11,7 @@ function fingerprintsOf(pairs: readonly (readonly number[])[]): FingerprintSet {
   return held
 }
 
-t.test('contains exactly the listed pairs, even if keys share a hash', async (t) => {
+t.test('has() finds exactly the encoded (key hash, fingerprint) pairs, even if keys share a hash', async (t) => {
   for (const count of [0, 1, 2, 5, 1_000]) {
     const pairs = Array.from({ length: count }, (_, i) => [-(i >> 1), i + 1] as const)
     const held = fingerprintsOf(pairs)
@@ -20,6 +20,6 @@ t.test('contains exactly the listed pairs, even if keys share a hash', async (t)
   }
 })
 
-t.test('a list that ends in the middle of a pair is rejected as malformed', async (t) => {
+t.test('a fingerprint list that ends in the middle of a pair is rejected as malformed', async (t) => {
   t.throws(() => fingerprintsOf([[1, 2], [3]]), Malformed)
 })

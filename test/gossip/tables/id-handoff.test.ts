@@ -51,7 +51,7 @@ function join(cluster: Cluster, joiner: Peer, seed: Peer): number {
   return cluster.until(() => joiner.gossip.view.hasJoined, 5_000)
 }
 
-t.test('exactly one of the peers with counterHandoff inherits the ID, despite packet loss', async (t) => {
+t.test("exactly one peer with counterHandoff inherits a stopping peer's writer ID, despite packet loss", async (t) => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = new Cluster({}, seed)
     for (let i = 0; i < 6; i++) cluster.add({ counterHandoff: i >= 3 }).start(1, cluster.peers.slice(0, 1))
@@ -64,7 +64,7 @@ t.test('exactly one of the peers with counterHandoff inherits the ID, despite pa
   }
 })
 
-t.test('a peer that finds no heir reuses its ID after a restart', async (t) => {
+t.test('a peer reuses its writer ID after a restart if no other peer could inherit it', async (t) => {
   const cluster = Cluster.formed(1)
   const peer = cluster.add(withOption)
   join(cluster, peer, cluster.peers[0]!)
@@ -75,7 +75,7 @@ t.test('a peer that finds no heir reuses its ID after a restart', async (t) => {
   t.equal(peer.gossip.writerIds.getOrAssignId(), id)
 })
 
-t.test('an heir that starts leaving before the IDs arrive passes them on', async (t) => {
+t.test('a peer that inherits writer IDs during its own shutdown passes them on', async (t) => {
   const cluster = Cluster.formed(3, withOption)
   const [last, heir, leaver] = cluster.peers as [Peer, Peer, Peer]
   const id = add(leaver, cluster.now)
@@ -90,7 +90,7 @@ t.test('an heir that starts leaving before the IDs arrive passes them on', async
   t.strictSame(holders(cluster, id), [last.name])
 })
 
-t.test('a process that replaces the heir in the middle of a handoff rejects the IDs', async (t) => {
+t.test('a peer that restarts in the middle of a handoff rejects the writer IDs sent to its previous run', async (t) => {
   const { cluster, heir, leaver, id } = pair()
   const successor = cluster.again(heir)
   heir.up = false
@@ -104,7 +104,7 @@ t.test('a process that replaces the heir in the middle of a handoff rejects the 
   t.strictSame(successor.gossip.writerIds.all, [])
 })
 
-t.test("an heir that stops responding delays the shutdown by about a second, and doesn't fail it", async (t) => {
+t.test('an unresponsive recipient of writer IDs delays the shutdown by only about a second', async (t) => {
   const { cluster, heir, leaver, id } = pair()
   intercept(heir, Step.ids, () => 'drop')
   const ms = beginStop(cluster, leaver)()
@@ -112,7 +112,7 @@ t.test("an heir that stops responding delays the shutdown by about a second, and
   t.strictSame(holders(cluster, id), [], 'the ID is lost, because it may have arrived')
 })
 
-t.test('a joining peer takes one spare, and only one of several joining peers gets it', async (t) => {
+t.test('only one of several joining peers gets a spare writer ID', async (t) => {
   const { cluster, holder, id } = withSpare()
   const joiners = [cluster.add(), cluster.add(), cluster.add()].map((peer) => peer.start(1, [holder]))
   const ms = cluster.until(() => joiners.every(({ gossip }) => gossip.view.hasJoined), 5_000)
@@ -121,7 +121,7 @@ t.test('a joining peer takes one spare, and only one of several joining peers ge
   t.strictSame(holder.keys(holder), [])
 })
 
-t.test('a joining peer waits 2 s for an unresponsive holder, and switches to an ID that arrives later', async (t) => {
+t.test('a joining peer waits 2 s for a spare writer ID, and still adopts one that arrives later', async (t) => {
   const { cluster, holder, id } = withSpare()
   const joiner = cluster.add()
   let isDeaf = true
@@ -135,7 +135,7 @@ t.test('a joining peer waits 2 s for an unresponsive holder, and switches to an 
   t.equal(joiner.gossip.writerIds.getOrAssignId(), id)
 })
 
-t.test("a requested ID isn't used until its holder's tables have arrived", async (t) => {
+t.test("a joining peer does not use a spare writer ID until it has the sender's latest counter shares", async (t) => {
   const { cluster, holder, id } = withSpare()
   const joiner = cluster.add()
   const table = holder.gossip.tables.open('C', 'views')
@@ -158,7 +158,7 @@ t.test("a requested ID isn't used until its holder's tables have arrived", async
   t.strictSame(holders(cluster, id), [])
 })
 
-t.test("a requested ID isn't used if the repair is served by the holder's next incarnation", async (t) => {
+t.test('a joining peer does not use a spare writer ID if its sender restarts before their tables sync', async (t) => {
   const { cluster, holder, id } = withSpare()
   const joiner = cluster.add()
   let successor: Peer | undefined
@@ -177,7 +177,7 @@ t.test("a requested ID isn't used if the repair is served by the holder's next i
   t.notOk(joiner.gossip.writerIds.all.includes(id))
 })
 
-t.test('IDs are accepted only over a connection, from a member whose tables this peer has confirmed', async (t) => {
+t.test("writer IDs are accepted only over a connection, and only once the sender's tables are in sync", async (t) => {
   const { heir, leaver } = pair()
   const sum = heir.gossip.tables.checksums.deep
   const message = stepFrom(leaver, Step.ids, idFields(sum, ['aa', 'bb', 'aa']))
@@ -193,7 +193,7 @@ t.test('IDs are accepted only over a connection, from a member whose tables this
   t.strictSame(deliver(message), ['aa', 'bb'])
 })
 
-t.test('a malformed list of IDs is rejected as a whole, and the number of spares is limited', async (t) => {
+t.test('a malformed list of writer IDs is rejected as a whole, and the number of spare IDs is limited', async (t) => {
   const { heir, leaver } = pair()
   const deliver = (fields: Uint8Array) => heir.receive(stepFrom(leaver, Step.ids, fields), 'stream', leaver.name)
   const list = (length: number, prefix: string) => Array.from({ length }, (_, i) => `${prefix}${i}`)

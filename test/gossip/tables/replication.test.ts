@@ -43,7 +43,7 @@ async function trafficOf(sim: Simulation, step: () => Promise<unknown>): Promise
   return sim.stats().bytes - bytes
 }
 
-t.test('rolling restarts that wait only for joined() lose nothing, and each transfers one copy', async (t) => {
+t.test('rolling restarts that wait only for joined() lose nothing, and copy the map once per restart', async (t) => {
   const sim = await filled(1_500)
   const costs: number[] = []
   for (let i = 0; i < 12; i++) {
@@ -81,7 +81,7 @@ t.test('the sides of a healed partition merge promptly, and exchange only the di
   t.ok(bytes < 50_000, `${bytes} bytes, where the map has 500,000`)
 })
 
-seeded('an idle cluster repairs the loss of its first map entry within 15 s', 12, async (t, seed) => {
+seeded('an idle cluster recovers within 15 s if the broadcast of its first map entry is lost', 12, async (t, seed) => {
   const sim = new Simulation({ peers: 10, seed, options: { udp: false } })
   await sim.run(25_000 + seed * 337)
   sim.partition([seed % 10])
@@ -138,7 +138,7 @@ t.test("a joining peer receives the cluster's first entry even if only a non-see
   t.strictSame(await atJoined(sim, sim.restart(3)), [1, 0])
 })
 
-long('a joining peer completes promptly, regardless of when one of its sources crashes', async (t) => {
+long('a join completes promptly, regardless of when one of the existing peers crashes', async (t) => {
   for (let afterMs = 1; afterMs < 10; afterMs++) {
     const sim = await filled(3)
     await sim.peers[1]?.stop()
@@ -151,7 +151,7 @@ long('a joining peer completes promptly, regardless of when one of its sources c
   }
 })
 
-t.test('two joining peers wait for a stalled seed even if a dial to it has timed out', async (t) => {
+t.test('two joining peers wait for a stalled seed even if a connection attempt to it has timed out', async (t) => {
   const sim = await filled(3)
   for (const peer of sim.peers.slice(1)) await peer.stop()
   await sim.run(3_000)
@@ -181,7 +181,7 @@ t.test('seeds that restart while all seeds are down get the entries from the oth
   t.strictSame(await atJoined(sim, sim.restart(1)), [6, 12], 'the second')
 })
 
-long('joining peers whose sources have all died become complete once one of them does', async (t) => {
+long('joining peers still become complete if all the peers that they were copying from crash', async (t) => {
   for (const seed of [7, 16, 25]) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [20, 150] })
     await sim.run(3_000)
@@ -202,7 +202,7 @@ long('joining peers whose sources have all died become complete once one of them
   }
 })
 
-t.test('a joining peer that cannot reach the complete peer waits for peers that can', async (t) => {
+t.test('a joining peer that cannot reach the only peer with the full state waits for peers that can', async (t) => {
   const sim = new Simulation({ peers: 4, seed: 75, loss: 0.3, latencyMs: [20, 150] })
   await sim.run(1_500)
   sim.peers[0]?.map('m').set('a', 1)
@@ -218,7 +218,7 @@ t.test('a joining peer that cannot reach the complete peer waits for peers that 
   t.equal(await held, 1)
 })
 
-t.test('a repair succeeds even if each response from the source exceeds the initial timeout', async (t) => {
+t.test('a table repair succeeds even if every response takes longer than the initial timeout', async (t) => {
   const world = new World(1)
   const [source, receiver] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const transport = world.transports.get(source.name) as MemoryTransport
@@ -238,7 +238,7 @@ t.test('a repair succeeds even if each response from the source exceeds the init
   await world.stop()
 })
 
-long("a table repair does not overtake a writer's log", async (t) => {
+long("table repair does not cause a writer's map changes to arrive out of order", async (t) => {
   for (let seed = 1; seed <= 4; seed++) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [5, 40], loss: seed % 2 === 0 ? 0.05 : 0 })
     await sim.run(3_000)
@@ -258,7 +258,7 @@ long("a table repair does not overtake a writer's log", async (t) => {
 })
 
 for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 })) {
-  t.test(`a constantly changing map key reaches a peer whose ${limit} blocks it in the log`, async (t) => {
+  t.test(`a frequently updated key reaches a peer whose ${limit} limit rejects it from the writer's log`, async (t) => {
     const world = new World(1)
     const [seed] = (await world.cluster(1)) as [Telepathine]
     const reader = await world.settle(
@@ -278,7 +278,7 @@ for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 
   })
 }
 
-t.test("a joining peer's writes from before it reaches its seed arrive before its later writes", async (t) => {
+t.test("a joining peer's map writes arrive in order, including those made before it reached its seed", async (t) => {
   for (let seed = 1; seed <= 4; seed++) {
     const sim = new Simulation({ peers: 2, seed, latencyMs: [5, 20] })
     await sim.run(2_000)
@@ -315,7 +315,7 @@ t.test('entries with long keys expire over more event loop iterations than those
   t.ok((await mostInOneTurn(900)) <= 500)
 })
 
-t.test('a peer without seeds keeps no second copy of a burst right after ready()', async (t) => {
+t.test('a peer without seeds does not keep a burst of map writes in its log, even right after ready()', async (t) => {
   const writer = await new Telepathine(0).start().ready()
   t.teardown(() => writer.stop())
   for (let i = 0; i < 3_000; i++) writer.map('m').set(`key ${i}`, 'x'.repeat(100))

@@ -28,16 +28,16 @@ t.test('a log retains table records for 2 s, or for 30 s while it is being pulle
   t.equal(droppedAt(1e6), 30_500)
 })
 
-t.test('a pulled log extends retention only if it has between 16 KiB and 16 MiB of records', async (t) => {
+t.test('a pull extends the retention of table records only if they total between 16 KiB and 16 MiB', async (t) => {
   const times = [(16 << 10) - 1, 16 << 10, (16 << 20) - 1, 16 << 20].map((bytes) => droppedAt(bytes))
   t.strictSame(times, [2_000, 30_500, 30_500, 2_000])
 })
 
-t.test('a pulled log does not extend retention for records that precede a key or an event', async (t) => {
+t.test('a pull does not extend the retention of table records that precede a per-peer key or an event', async (t) => {
   t.equal(droppedAt(1e6, { lastAppVersion: 1 }), 2_000)
 })
 
-t.test('a lagging partner extends retention only outside legacy mode', async (t) => {
+t.test('a lagging reader extends the retention of table records, unless a legacy peer is present', async (t) => {
   const laggedAt = (isOn: boolean): number => {
     const log = { maxVersion: 5, tableRecordBytes: 1e6, laggedAt: -Infinity, dropTableRecords: () => [].values() }
     const memberList = { self: { log: {} }, changes: -1, getById: () => ({ log }) }

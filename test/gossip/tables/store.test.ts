@@ -12,25 +12,22 @@ import { long } from '../../fixtures/long.js'
 
 const statsOf = (peer: Telepathine) => (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).stats
 
-t.test(
-  'maxSharedBytes rejects new entries, but allows merges, deletions, replacements and per-peer keys',
-  async (t) => {
-    const sim = new Simulation({ peers: 2, options: { maxSharedBytes: 100_000, maxStateBytes: 65_536 } })
-    const [a, b] = sim.peers as [Telepathine, Telepathine]
-    const value = 'x'.repeat(1_000)
-    await sim.run(1_000)
-    for (const peer of sim.peers) for (let i = 0; i < 80; i++) peer.map('m').set(`${peer.name} ${i}`, value)
-    await sim.run(1_000)
-    t.strictSame([a.map('m').size, b.map('m').size], [160, 160])
-    t.throws(() => a.map('m').set('new', 1), { code: 'ERR_TOO_LARGE', message: /maxSharedBytes is 100000; delete/ })
-    a.map('m').set(`${b.name} 0`, value)
-    a.set('own', 'x'.repeat(60_000))
-    a.map('m').clear()
-    a.map('m').set('new', 1)
-    await sim.run(1_000)
-    t.strictSame(Array.from(b.map('m')), [['new', 1]])
-  },
-)
+t.test('at maxSharedBytes, new local map entries are rejected, but all other writes still succeed', async (t) => {
+  const sim = new Simulation({ peers: 2, options: { maxSharedBytes: 100_000, maxStateBytes: 65_536 } })
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  const value = 'x'.repeat(1_000)
+  await sim.run(1_000)
+  for (const peer of sim.peers) for (let i = 0; i < 80; i++) peer.map('m').set(`${peer.name} ${i}`, value)
+  await sim.run(1_000)
+  t.strictSame([a.map('m').size, b.map('m').size], [160, 160])
+  t.throws(() => a.map('m').set('new', 1), { code: 'ERR_TOO_LARGE', message: /maxSharedBytes is 100000; delete/ })
+  a.map('m').set(`${b.name} 0`, value)
+  a.set('own', 'x'.repeat(60_000))
+  a.map('m').clear()
+  a.map('m').set('new', 1)
+  await sim.run(1_000)
+  t.strictSame(Array.from(b.map('m')), [['new', 1]])
+})
 
 t.test('maxSharedBytes defaults to maxStateBytes times the peak number of live peers', async (t) => {
   const sim = new Simulation({ peers: 3, options: { maxStateBytes: 1 << 30 } })
@@ -74,7 +71,7 @@ t.test('tombstones expire after deletionMS, so their memory use stays flat', asy
   )
 })
 
-t.test('two encodings of a key map to one entry, and a key that is not valid text is rejected', async (t) => {
+t.test('two encodings of a key map to one entry, and a key that cannot be decoded is rejected', async (t) => {
   const store = new TableStore(defaultConfig, new Expiry(), undefined)
   const table = store.open('M', 'm')
   const merge = (key: Uint8Array, stamp: number): boolean =>

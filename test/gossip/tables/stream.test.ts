@@ -37,7 +37,7 @@ for (const isSigned of [false, true]) {
   const stream = streamOf(source)
   const signed = isSigned ? ', with proofs' : ''
 
-  t.test(`a peer that receives all entries has the same checksum as their source${signed}`, async (t) => {
+  t.test(`a peer that receives all table entries ends up with the sender's checksum${signed}`, async (t) => {
     const { tables } = peer(isSigned)
     const reader = new EntryReader(tables, isSigned ? name : undefined)
     reader.read(new Reader(stream), 50)
@@ -63,7 +63,7 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test('skipped entries use up a batch sooner if their keys are long', async (t) => {
+t.test("skipped entries count toward a batch's work limit according to their key length", async (t) => {
   const leftOutInBatch = (keyLength: number): number => {
     const source = peer(false)
     const table = source.tables.open('M', 'map')

@@ -151,7 +151,7 @@ t.test('a transfer sends exactly the entries that existed at its start, even if 
   t.strictSame([growing.size, shrinking.size], [40, 20])
 })
 
-t.test('the rows of deleted tables are freed', async (t) => {
+t.test('the storage of deleted tables is reclaimed', async (t) => {
   const bench = new Bench()
   const kept = bench.store.open('M', 'kept')
   bench.write(kept, 'key', 7)

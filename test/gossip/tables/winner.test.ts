@@ -8,7 +8,7 @@ function write(stamp: number, flags: number, value: readonly number[], name: str
   return { source, start: 1, end: source.length - 1, author: { name } }
 }
 
-t.test('writes are ranked by timestamp, then deletion, length, bytes and lower writer name', async (t) => {
+t.test('conflicting writes are ranked by timestamp, deletion flag, length, content and writer name', async (t) => {
   const rising = [
     write(1, 0, [9], 'a'),
     write(1, 0, [1, 1], 'a'),

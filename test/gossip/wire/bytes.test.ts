@@ -109,7 +109,7 @@ t.test('long strings that are decoded in several chunks round-trip', async (t) =
   }
 })
 
-t.test('strings that share a cache slot are decoded correctly', async () => {
+t.test('short strings are decoded correctly even if they collide in the string cache', async () => {
   assertProperty(
     fc.property(fc.array(fc.string({ maxLength: 3 }), { minLength: 50, maxLength: 300 }), (texts) => {
       const reader = new Reader(written((writer) => texts.forEach((text) => writer.text(text))))
@@ -182,7 +182,7 @@ t.test('arbitrary bytes are either decoded or rejected, without reading past the
   )
 })
 
-t.test('a writer can be truncated, emptied and used again', async (t) => {
+t.test('a Writer can be truncated, emptied and used again', async (t) => {
   const writer = new Writer(2)
   writer.raw(Uint8Array.of(1, 2, 3, 4))
   writer.truncate(2)
@@ -196,7 +196,7 @@ t.test('a writer can be truncated, emptied and used again', async (t) => {
   t.equal(writer.length, 0)
 })
 
-t.test('a writer does not keep a large buffer after lending it', async (t) => {
+t.test('a Writer releases its large buffer after lend()', async (t) => {
   overrideChecks(t, false)
   const writer = new Writer()
   writer.raw(new Uint8Array(1 << 20))
@@ -207,7 +207,7 @@ t.test('a writer does not keep a large buffer after lending it', async (t) => {
   t.equal(asTransientBytes(lent).buffer.byteLength, 1 << 16)
 })
 
-t.test('copyBytes copies short and long ranges', async () => {
+t.test('copyBytes() copies short and long ranges', async () => {
   assertProperty(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(200), fc.nat(200), (source, a, b) => {
       const [start, end] = [Math.min(a, b, source.length), Math.min(Math.max(a, b), source.length)]

@@ -35,7 +35,7 @@ t.test('a digest entry round-trips and stays within its size bounds', async () =
   )
 })
 
-t.test('an unknown log has version 0', async (t) => {
+t.test('the digest entry for an unknown log has version 0', async (t) => {
   const writer = new Writer()
   writeUnknownEntry(writer, 123_456)
   t.equal(writer.length, minEntryBytes)
@@ -55,7 +55,7 @@ t.test('a list of digest entries keeps its order', async (t) => {
   t.equal(reader.left, 0)
 })
 
-t.test('a list longer than its message is rejected before any entry is read', async (t) => {
+t.test('an entry count too large for the message is rejected before any entry is read', async (t) => {
   for (const count of [2, 1_000, Number.MAX_SAFE_INTEGER]) {
     const writer = new Writer()
     writer.varint(count)
@@ -66,7 +66,7 @@ t.test('a list longer than its message is rejected before any entry is read', as
   }
 })
 
-t.test('a version above the bound is rejected', async (t) => {
+t.test('a version above the maximum counter value is rejected', async (t) => {
   const writer = new Writer()
   writer.u48(1)
   writer.varint(maxCounter + 1)

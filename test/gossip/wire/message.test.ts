@@ -25,7 +25,7 @@ t.test('the leading header bytes and the message kind numbers never change', asy
   t.same(Object.values(Message), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
 })
 
-t.test('messages of other protocols, versions and clusters are distinguished', async (t) => {
+t.test('readHeader() reports whether a message is from another protocol, version or cluster', async (t) => {
   const noMessage = { cause: 'protocol', reason: 'not a message' }
   const foreign = { cause: 'cluster', reason: 'another cluster' }
   t.strictSame(
@@ -67,12 +67,12 @@ t.test('a malformed header is rejected', async (t) => {
   refused(header(undefined, { ...sender, beat: maxCounter + 1 }), 'number too large')
 })
 
-t.test('different cluster names have different tags', async (t) => {
+t.test('different cluster names produce different header tags', async (t) => {
   const tags = new Set(['', 'a', 'b', 'telepathine', 'Telepathine'].map((cluster) => clusterTag(cluster).join()))
   t.equal(tags.size, 5)
 })
 
-t.test('readName returns a valid name', async (t) => {
+t.test('readName() decodes a valid peer name', async (t) => {
   const writer = new Writer()
   writer.text('[::1]:9000')
   t.equal(readName(new Reader(writer.take())), '[::1]:9000')

@@ -7,7 +7,7 @@ function add(joiner: PullReassembler, offset: number, content: string, hasMore: 
   return batch && Buffer.from(batch.source.subarray(batch.at, batch.end)).toString()
 }
 
-t.test('parts are reassembled into a batch, even across the empty part that starts a window', async (t) => {
+t.test('message parts are reassembled into a batch, even if one of them is empty', async (t) => {
   const joiner = new PullReassembler(100)
   t.equal(add(joiner, 0, 'whole', false), 'whole')
   t.equal(add(joiner, 0, 'ab', true), undefined)
@@ -27,7 +27,7 @@ t.test('a new batch replaces an unfinished one, and a part with the wrong offset
   t.equal(add(joiner, 2, 'c', false), undefined)
 })
 
-t.test('a batch above the limit is rejected, and its memory is freed', async (t) => {
+t.test('a batch over the size limit is rejected, and its memory is freed', async (t) => {
   const joiner = new PullReassembler(4)
   add(joiner, 0, 'abcd', true)
   t.throws(() => add(joiner, 4, 'e', true), /over the limit/)

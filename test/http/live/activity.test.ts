@@ -23,7 +23,7 @@ t.test('a filter returns matching activity entries once, in order', async (t) =>
   t.equal(byPeer.flush().stream?.length, 1)
 })
 
-t.test('a filter returns the latest 200 activity entries and the number of omitted ones', async (t) => {
+t.test('flush() returns the latest 200 activity entries and the number of older ones that were dropped', async (t) => {
   const filter = new ActivityFilter({})
   for (let id = 1; id <= 10_050; id++) filter.add(entry(id))
   const { stream = [], missed } = filter.flush()

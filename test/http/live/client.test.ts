@@ -89,7 +89,7 @@ t.test('a client with a large backlog skips deltas, and gets a new snapshot when
   )
 })
 
-t.test('overrun() reruns the key search', async (t) => {
+t.test('restartSearch() sends the client a fresh set of key search results', async (t) => {
   const { socket, client, update } = clientFor()
   socket.says({ ...hello, want: { keys: {} } })
   const found = () => socket.sent.filter((message) => message.type === 'delta' && message.keys?.found).length
@@ -131,7 +131,7 @@ t.test('a client is disconnected after 30 s with a large backlog', async (t) => 
   t.equal(closed.length, 1)
 })
 
-t.test('a client that sends no hello is disconnected after 10 s', async (t) => {
+t.test('a client that sends no hello message is disconnected after 10 s', async (t) => {
   const { socket, fake } = clientFor()
   fake.pass(10_000)
   t.strictSame(socket.closed, [LiveClose.timeout])

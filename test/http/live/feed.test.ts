@@ -104,7 +104,7 @@ t.test("the feed shows other peers' services with their statistics", async (t) =
   await client.until(() => row() === undefined)
 })
 
-t.test('the feed shows the queue, shares one query among all clients, and never blocks on it', async (t) => {
+t.test('the feed shows queue depths from one shared query, and keeps updating if that query hangs', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-live-'))
   const queue = await openQueue(`file:${folder}`)
   t.teardown(async () => {
@@ -168,7 +168,7 @@ t.test('the feed shows the queue, shares one query among all clients, and never 
   }
 })
 
-t.test('the feed shows suspicions and their outcome', async (t) => {
+t.test('the feed shows a crashed peer as suspected and then as dead', async (t) => {
   const stage = await new Stage(12).open(t)
   const client = await new FeedClient(t, stage).hello({ stream: { kinds: ['rumour', 'peer'] } })
   await client.until(() => client.mirror.peers.size === 12)
@@ -190,7 +190,7 @@ t.test('the feed shows suspicions and their outcome', async (t) => {
   )
 })
 
-t.test('suspicions that predate the first client appear as rows but not as activity, even if late', async (t) => {
+t.test('suspicions raised before the first client connected are listed, but not streamed as new', async (t) => {
   const a = await served(t)
   const suspicion = (about: string, ageMs: number) => {
     return { id: about, by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
@@ -204,7 +204,7 @@ t.test('suspicions that predate the first client appear as rows but not as activ
   t.strictSame([client.activity.length, client.mirror.rumours.size], [1, 3])
 })
 
-t.test('the first client sees a suspicion whose reporter has since restarted', async (t) => {
+t.test('the first client sees a suspicion even if the peer that raised it has since restarted', async (t) => {
   const a = await served(t)
   const suspicion = { id: 'a', by: 'gone:1', about: 'lost:1', verdict: 'dead', incarnation: 1, beat: 1 }
   const logs = [[{ ...suspicion, at: Date.now(), stands: true }]]
@@ -271,7 +271,7 @@ t.test('at most 64 clients can use the feed', async (t) => {
   await next.until(() => next.mirror.self)
 })
 
-t.test('ten concurrent searches share one budget per event loop iteration, and all finish', async (t) => {
+t.test('ten concurrent key searches share one work limit per event loop iteration, and all finish', async (t) => {
   let compared = 0
   let most = 0
   const asTurn = (run: () => void) => () => {
@@ -295,7 +295,7 @@ t.test('ten concurrent searches share one budget per event loop iteration, and a
   t.ok(most > 0 && most <= 5_001, `${most} keys in one turn`)
 })
 
-t.test('a hello or a history sample during a tick neither drops nor duplicates a change', async (t) => {
+t.test('no change is lost or duplicated if a client subscribes or metrics are sampled during an update', async (t) => {
   let held: (() => void)[] | undefined
   const samplings: (() => void)[] = []
   const clock: Clock = {

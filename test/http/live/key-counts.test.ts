@@ -14,7 +14,7 @@ t.test("a peer's keys are recounted only after its log changes", async (t) => {
   t.equal(counts.count('b:1', 2, 1), 1, 'a new incarnation is counted')
 })
 
-t.test('peers with many keys are counted over several ticks, and recounted only after a delay', async (t) => {
+t.test('counting many keys is spread over several feed updates, and recounts are throttled', async (t) => {
   const many = () => Object.fromEntries(Array.from({ length: 7_500 }, (_, i) => [`key:${i}`, i]))
   const { port, held, pass } = fakePort({ 'a:1': many(), 'b:1': many(), 'c:1': many() })
   const counts = new KeyCounts(port)
@@ -30,7 +30,7 @@ t.test('peers with many keys are counted over several ticks, and recounted only 
   t.equal(counts.count('a:1', 1, 2), 7_501)
 })
 
-t.test('counting a peer with many keys takes several ticks without delaying one with few', async (t) => {
+t.test("counting one peer's many keys does not delay the count for a peer with few keys", async (t) => {
   const many = Object.fromEntries(Array.from({ length: 25_000 }, (_, i) => [`key:${i}`, i]))
   const { port, held, pass } = fakePort({ 'a:1': many, 'b:1': { x: 1 } })
   const counts = new KeyCounts(port)
@@ -56,7 +56,7 @@ t.test('counting a peer with many keys takes several ticks without delaying one 
   t.strictSame(tick(1, 2), [1, 1], 'a restart ends the count')
 })
 
-t.test('long keys take more ticks to count than the same number of short ones', async (t) => {
+t.test('long keys take more feed updates to count than the same number of short keys', async (t) => {
   const keys = (prefix: string) => Object.fromEntries(Array.from({ length: 4_000 }, (_, i) => [`${prefix}${i}`, i]))
   const counts = new KeyCounts(fakePort({ 'a:1': keys('x'), 'b:1': keys('x'.repeat(200)) }).port)
   const tick = (): unknown[] => {

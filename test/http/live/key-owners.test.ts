@@ -61,7 +61,7 @@ t.test('a search finds presence lists and counters, and their changes are report
   off()
 })
 
-t.test('shared(limit) returns the first rows of the full sorted list', async (t) => {
+t.test('shared(limit) returns the first maps, counters and presence lists in sorted order', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 0; i < 50; i++) peer.presence(`room ${(i * 37) % 50}`).track('anna')
   peer.map('settings').set('mode', 'night')
@@ -73,7 +73,7 @@ t.test('shared(limit) returns the first rows of the full sorted list', async (t)
   )
 })
 
-long('many presence lists are scanned incrementally, and lists added meanwhile add no steps', async (t) => {
+long('presence lists are scanned in batches, and lists added during the scan do not prolong it', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   let steps = 0
@@ -83,7 +83,7 @@ long('many presence lists are scanned incrementally, and lists added meanwhile a
   t.strictSame([steps, rows.map(({ key }) => key)], [2, ['presence room 1', 'presence room 10']])
 })
 
-t.test('a search through many presence lists takes several ticks, and sorts its rows by owner', async (t) => {
+t.test('a search of many presence lists spans several feed updates, and sorts its results by owner', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 2_500; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   peer.map('users').set('anna', 1)
@@ -98,7 +98,7 @@ t.test('a search through many presence lists takes several ticks, and sorts its 
   )
 })
 
-t.test('building the counters row does not enumerate counter names', async (t) => {
+t.test('shared() reports the number of counters without enumerating their names', async (t) => {
   const peer = new Telepathine(0)
   peer.counter('served').add()
   const listed = t.capture(getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry, 'counterNames', () => [

@@ -47,7 +47,7 @@ t.test('a search can be limited to the keys of one peer', async (t) => {
   t.equal(resultOf(search.flush()), undefined)
 })
 
-t.test('a large search runs over several ticks, counts all matches and returns at most 500', async (t) => {
+t.test('a large search spans several feed updates, counts all matches and returns at most 500', async (t) => {
   const many = Object.fromEntries(Array.from({ length: 50_000 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': many })
   const search = new KeySearch(port, {})
@@ -57,7 +57,7 @@ t.test('a large search runs over several ticks, counts all matches and returns a
   t.strictSame([found?.count, set.length], [50_000, 500])
 })
 
-t.test('a search returns 200 changes per tick, and restarts if there are too many', async (t) => {
+t.test('a search returns at most 200 changes per feed update, and restarts if too many are pending', async (t) => {
   const keys = Object.fromEntries(Array.from({ length: 3_000 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': keys })
   const search = new KeySearch(port, {})
@@ -71,7 +71,7 @@ t.test('a search returns 200 changes per tick, and restarts if there are too man
   t.match(resultOf(search.flush()), { found: { count: 3_000 } })
 })
 
-t.test('a search with more matches than rows recounts them once after changes', async (t) => {
+t.test('a search with truncated results recounts its matches once after a batch of changes', async (t) => {
   const { port, held } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i])) })
   const search = new KeySearch(port, {})
   const counts = (): number[] => Array.from({ length: 50 }).flatMap(() => resultOf(search.flush())?.count ?? [])
@@ -93,7 +93,7 @@ function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
   return { patch, most }
 }
 
-t.test('a search reads 50 rows per event loop iteration, and sends them all in the same tick', async (t) => {
+t.test('a search reads 50 values per event loop iteration, and sends them together in one feed update', async (t) => {
   const keys = Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': keys })
   const reads = t.capture(port.state, 'getEntry', port.state.getEntry.bind(port.state))
@@ -103,7 +103,7 @@ t.test('a search reads 50 rows per event loop iteration, and sends them all in t
   t.match(tickOf(search, reads), { patch: { set: { length: 200 } }, most: 50 })
 })
 
-t.test("a search neither reads a large counter's individual shares nor pins it in memory", async (t) => {
+t.test("a search shows a counter's total without reading each of its shares or pinning it in memory", async (t) => {
   const port = getPeerPort(new Telepathine(0))
   const { tables } = port.getInstance(SharedRegistry) as SharedRegistry
   // Write the shares directly, as if they came from other peers, so that the counter isn't opened locally.
@@ -115,7 +115,7 @@ t.test("a search neither reads a large counter's individual shares nor pins it i
   t.equal(table.isPermanent, false)
 })
 
-t.test('a truncated search reruns once half of its rows have been removed', async (t) => {
+t.test('a search with truncated results reruns once half of the returned keys have been deleted', async (t) => {
   const { port, held } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 2_000 }, (_, i) => [`k${i}`, i])) })
   const search = new KeySearch(port, {})
   for (const { key } of resultOf(search.flush())?.set?.slice(0, 250) ?? []) {
@@ -130,7 +130,7 @@ t.test('a truncated search reruns once half of its rows have been removed', asyn
   t.equal(patches[2]?.set?.length, 500)
 })
 
-t.test('many changes to long keys are matched over several event loop iterations', async (t) => {
+t.test('matching many changed long keys against a search is spread over several event loop iterations', async (t) => {
   const keys = new Set([...Array.from({ length: 3_000 }, (_, i) => `${'x'.repeat(900)}${i}`), 'tea'])
   const search = new KeySearch(fakePort({ 'a:1': {} }).port, { text: 'tea' })
   resultOf(search.flush())

@@ -26,12 +26,12 @@ class Scene {
   }
 }
 
-t.test('new messages are ordered by incarnation and heartbeat, regardless of their timestamps', async (t) => {
+t.test('membership messages are ordered by incarnation and heartbeat number, not by timestamp', async (t) => {
   const inOrder = [message('suspect', 5, 30), message('dead', 5, 20), message('alive', 6, 10), message('dead', 1, 0, 2)]
   t.strictSame(new Scene().update(inOrder.toReversed(), 0), inOrder)
 })
 
-t.test('a message is reported as new only once, even if its log was temporarily missing', async (t) => {
+t.test("a membership message is reported only once, even if its sender's log disappears and comes back", async (t) => {
   const membershipUpdates = new Scene()
   const [first, second] = [message('alive', 6, 10), message('alive', 9, 8_000)]
   t.strictSame(membershipUpdates.update([first], 0), [first])
@@ -41,7 +41,7 @@ t.test('a message is reported as new only once, even if its log was temporarily 
   t.strictSame(membershipUpdates.update([first], 70_200), [first], 'no log holds it that long, so it is not remembered')
 })
 
-t.test("a row's time follows its message and the clock, but ignores rounding differences", async (t) => {
+t.test("a membership message's displayed time follows clock changes, but ignores rounding differences", async (t) => {
   const membershipUpdates = new Scene()
   const times = (...messages: ReturnType<typeof message>[]): number[] => {
     membershipUpdates.update(messages, 0)
@@ -53,7 +53,7 @@ t.test("a row's time follows its message and the clock, but ignores rounding dif
   t.strictSame(times(message('dead', 3, 3_600_900, 2)), [3_600_900])
 })
 
-t.test('a row outlives its log until its message is a minute old, even if the wall clock changes', async (t) => {
+t.test("a membership message stays listed until it is a minute old, even if its sender's log is gone", async (t) => {
   const scene = new Scene()
   scene.update([message('dead', 5, 1_000)], 20_000)
   const { rows } = scene
@@ -65,7 +65,7 @@ t.test('a row outlives its log until its message is a minute old, even if the wa
   t.strictSame(scene.rows, [])
 })
 
-t.test('a row whose log is gone can still be refuted or replaced by a later message', async (t) => {
+t.test("a suspicion can still be refuted or replaced after its sender's log is gone", async (t) => {
   const scene = new Scene()
   scene.update([message('suspect', 5, 0)], 0)
   const stands = (subject: Scene['subject']): boolean[] => {
@@ -81,7 +81,7 @@ t.test('a row whose log is gone can still be refuted or replaced by a later mess
   t.match([scene.rows.length, scene.rows[0]], [1, { verdict: 'dead', at: 2_000 }])
 })
 
-t.test('the number of rows whose log is gone is limited', async (t) => {
+t.test("only a limited number of membership messages are kept after their senders' logs are gone", async (t) => {
   const scene = new Scene()
   const many = Array.from({ length: maxRetainedMessages + 10 }, (_, i) => ({
     ...message('dead', 5, 0),

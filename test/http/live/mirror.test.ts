@@ -34,7 +34,7 @@ const snapshot: LiveSnapshot = {
   history: [[1]],
 }
 
-t.test('a mirror applies snapshots and deltas', async (t) => {
+t.test("the client-side copy of the feed's state applies snapshots and deltas", async (t) => {
   const mirror = new Mirror()
   t.strictSame(mirror.apply(snapshot), [
     'peers',

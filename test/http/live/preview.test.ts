@@ -23,7 +23,7 @@ t.test('a preview looks like JSON, with short forms for other types', async (t) 
   for (const [value, text] of cases) t.equal(preview(value, 100), text)
 })
 
-t.test('a preview reads only the parts that it shows', async (t) => {
+t.test('a preview of a large value is truncated without reading the whole value', async (t) => {
   t.equal(preview('x'.repeat(1e7), 10), '"xxxxxxxx…')
   t.equal(preview([1, 2, 3], 7), '[1,2,3]')
   t.equal(preview([1, 2, 3], 6), '[1,2,…')

@@ -45,7 +45,7 @@ const row = {
   atLeast: 'waiting',
 }
 
-t.test("rows contain the engine's latest counts, and null for counts that it does not report", async (t) => {
+t.test("the queue table shows the engine's latest job counts, and null for unreported counts", async (t) => {
   const { status, update } = made()
   await update(undefined)
   t.strictSame([status.rows, status.state], [[], null])
@@ -57,7 +57,7 @@ t.test("rows contain the engine's latest counts, and null for counts that it doe
   t.equal(status.state, state, 'the same object without a change')
 })
 
-t.test('while the engine is unresponsive, the last rows are kept and silentSince is set', async (t) => {
+t.test('while the queue engine is unresponsive, the last job counts are kept and silentSince is set', async (t) => {
   const { status, update } = made()
   await update(Promise.resolve([info]))
   await update(Promise.resolve(undefined))
@@ -69,7 +69,7 @@ t.test('while the engine is unresponsive, the last rows are kept and silentSince
   t.strictSame([status.rows, status.state], [[], { silentSince: null, more: 0 }])
 })
 
-t.test('without a queue there are no rows, even if a response arrives late', async (t) => {
+t.test('the queue table is empty once the queue is removed, even if an earlier query responds late', async (t) => {
   const { status, update } = made()
   let answer = (_: QueueOverview[]): void => undefined
   void update(new Promise((resolve) => (answer = resolve)))
@@ -80,7 +80,7 @@ t.test('without a queue there are no rows, even if a response arrives late', asy
   t.strictSame([status.rows, status.state], [[], null])
 })
 
-t.test('job names beyond the limit are counted but have no rows', async (t) => {
+t.test('the queue table lists at most 1,000 job names, and reports how many more there are', async (t) => {
   const { status, update } = made()
   await update(
     Promise.resolve(

@@ -50,7 +50,7 @@ long("every peer lists each host's entity counts, until that host stops", async 
   await cluster.until(work.stop())
 })
 
-t.test("idle entities and their listeners add nothing to their host's log", async (t) => {
+t.test('a host publishes no updates while its entities and their listeners are idle', async (t) => {
   const cluster = await Cluster.of((place) => counter(place, 40_000), { peers: 2 })
   const versions = () =>
     cluster.members.map(({ peer }) => getPeerPort(peer).state.getPeerDetails(peer.name)?.maxVersion)

@@ -3,7 +3,7 @@ import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { ask } from '../fixtures/ask.js'
 import { queued } from '../fixtures/queued.js'
 
-t.test('stored entity states can be listed, read and deleted, but only with the token', async (t) => {
+t.test('stored entity states can be listed, read and deleted, but only by authenticated clients', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   const notes = new Entities(
     work,

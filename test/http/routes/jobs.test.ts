@@ -11,7 +11,7 @@ import { ask, follow, served } from '../fixtures/ask.js'
 
 const post = (json: unknown, headers: Readonly<Record<string, string>> = {}) => ({ method: 'POST', json, headers })
 
-t.test('a task for an unknown service waits until the peer has joined', async (t) => {
+t.test('a request for an unknown service waits until the peer has joined the cluster', async (t) => {
   const worker = await served(t)
   new Dispatcher(worker).serve('double', (n: number) => n * 2)
   const seeds = deferred<string[]>()
@@ -24,7 +24,7 @@ t.test('a task for an unknown service waits until the peer has joined', async (t
   t.match(await once(asked, 'response'), [{ statusCode: 200 }])
 })
 
-t.test('every peer accepts tasks for services of any peer', async (t) => {
+t.test('any peer accepts HTTP requests for a service, whichever peer serves it', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const work = new Dispatcher(b)
@@ -83,7 +83,7 @@ t.test('each kind of failure has its own status code', async (t) => {
   t.match(await ask(a, '/jobs/throw', { method: 'PUT', json: 0 }), { status: 405 })
 })
 
-t.test('a streamed response has one message per value, and reports a late error in the last one', async (t) => {
+t.test('a streamed response has one message per value, and reports an error in its final message', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   work.serve('count', async function* (to: number) {
@@ -128,7 +128,7 @@ t.test('a client that disconnects cancels its task', async (t) => {
   t.pass()
 })
 
-t.test('a task with respond-async returns a token for fetching its result', async (t) => {
+t.test('a request with Prefer: respond-async returns a token for fetching the result', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   let release: ((value: unknown) => void) | undefined
@@ -148,7 +148,7 @@ t.test('a task with respond-async returns a token for fetching its result', asyn
   t.match(await ask(a, failed.headers.location ?? ''), { status: 404, json: { error: { code: 'ERR_NO_WORKER' } } })
 })
 
-t.test('a task with return=minimal returns 204 once a worker has accepted it', async (t) => {
+t.test('a request with Prefer: return=minimal returns 204 once a worker has accepted it', async (t) => {
   const a = await served(t)
   const taken: unknown[] = []
   new Dispatcher(a).serve('log', (input: unknown) => (taken.push(input), 'unheard'))
@@ -159,7 +159,7 @@ t.test('a task with return=minimal returns 204 once a worker has accepted it', a
   t.match(await ask(a, '/jobs/nobody', post('x', minimal)), { status: 404 })
 })
 
-t.test('a task with X-Telepathine-Select: all calls every worker', async (t) => {
+t.test('a request with X-Telepathine-Select: all calls every worker', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const c = await served(t, {}, [a.name])

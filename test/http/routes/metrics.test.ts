@@ -3,7 +3,7 @@ import { Dispatcher } from '../../../lib/work/index.js'
 import { lint, parse } from '../../metrics/fixtures/exposition.js'
 import { ask, served } from '../fixtures/ask.js'
 
-t.test('/metrics has peer metrics, also after a restart, and process metrics if enabled', async (t) => {
+t.test('/metrics serves peer metrics, even after a restart, and process metrics if they are enabled', async (t) => {
   const peer = await served(t, { http: { processMetrics: true } })
   const other = await served(t, {}, [peer.name])
   const work = new Dispatcher(other)

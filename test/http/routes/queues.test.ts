@@ -81,7 +81,7 @@ t.test('a job name can be paused, resumed and rate-limited, even before it has j
   t.strictSame(await list(), [], 'a refused change has no effect')
 })
 
-t.test('an operation that the engine does not support returns 400 and names engines that do', async (t) => {
+t.test('an operation that the queue engine lacks returns 400 and names the engines that support it', async (t) => {
   const peer = await served(t)
   const noQueue = { status: 400, json: { error: { code: 'ERR_OPTION', message: /has no queue/ } } }
   t.match(await ask(peer, '/queues/x', { method: 'PUT', json: { isPaused: true } }), noQueue)
@@ -96,7 +96,7 @@ t.test('an operation that the engine does not support returns 400 and names engi
   t.match(await ask(peer, '/queues/x?state=running'), { status: 200, json: { jobs: [] } })
 })
 
-t.test('with preview, listed jobs include their input, attempts, worker and error', async (t) => {
+t.test('with the preview parameter, listed jobs include their input, attempts, worker and error', async (t) => {
   const { peer, work } = await queued(t)
   const first = async (state: string) => {
     return ((await ask(peer, `/queues/a?state=${state}&preview=12`)).json as { jobs: object[] }).jobs[0]
@@ -137,7 +137,7 @@ long('POST /retries retries each dead letter of a job name once, even if it fail
   for (const body of [{}, null, 3]) t.match(await retry(body), { status: 400, json: { error: { code: 'ERR_KEY' } } })
 })
 
-t.test('job status and /discards require the token, and an invalid request discards nothing', async (t) => {
+t.test('the job status and /discards routes require the token, and invalid requests discard nothing', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   work.serve('mail', () => Promise.reject(new Error('no')), { durable: true })
   const tokens = await Promise.all(Array.from({ length: 101 }, (_, n) => work.enqueue('mail', n, { attempts: 1 })))

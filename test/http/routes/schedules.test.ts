@@ -46,7 +46,7 @@ t.test('schedules can be listed, run, paused, resumed and removed', async (t) =>
   }
 })
 
-t.test("the message and data of a schedule's last error are shown only with the token", async (t) => {
+t.test("the message and data of a schedule's last error are shown only to authenticated clients", async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   work.serve(
     'bill',

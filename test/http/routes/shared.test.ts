@@ -33,7 +33,7 @@ t.test('presence lists and counters can be read, and counters can be incremented
   t.match((await ask(peer, '/metrics')).text, 'telepathine_shared_entries{kind="presence"} 1')
 })
 
-t.test('listing counters is incremental and does not pin them in memory', async (t) => {
+t.test('/counters sums each counter incrementally and does not pin it in memory', async (t) => {
   const peer = await served(t)
   const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   // Write the shares directly, as if they came from other peers, so that the counter isn't opened locally.
@@ -45,7 +45,7 @@ t.test('listing counters is incremental and does not pin them in memory', async 
   t.equal(table.isPermanent, false)
 })
 
-t.test('a presence list that was read over HTTP is still removed with its last entry', async (t) => {
+t.test('reading a presence list over HTTP does not keep it in memory after its last entry is removed', async (t) => {
   const peer = await served(t)
   const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   // Add the entry directly, as if it came from another peer, so that the list isn't opened locally.

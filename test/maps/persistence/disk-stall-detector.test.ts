@@ -32,7 +32,7 @@ function slowPeer(t: Test, { delayMs = 0, hasLogger = true } = {}) {
   return { sim, peer, disk, lines, problems: getPeerPort(peer).problems }
 }
 
-t.test('a hung disk is reported as a problem within 30 s, until it responds again', async (t) => {
+t.test('a hung disk is reported as a problem within 30 s, and the problem clears once it responds', async (t) => {
   const { sim, peer, disk, lines, problems } = slowPeer(t)
   await sim.run(3_000)
   disk.delayMs = 120_000
@@ -55,7 +55,7 @@ t.test('without a logger, a hung disk causes one process warning', async (t) => 
   t.equal(lines.length, 1)
 })
 
-t.test("a long save that makes progress isn't reported", async (t) => {
+t.test('a slow save is not reported as a disk stall while it keeps making progress', async (t) => {
   const { sim, peer, disk, problems } = slowPeer(t)
   await sim.run(3_000)
   disk.delayMs = 10_000
@@ -83,7 +83,7 @@ t.test('stop() waits for the final save beyond its timeout, and logs a warning',
   t.equal(lines.length, 1)
 })
 
-t.test("fake timers that outrun a healthy disk don't cause a report", async (t) => {
+t.test('advancing fake timers does not cause a healthy disk to be reported as stalled', async (t) => {
   const timers = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const report = sinon.spy()
   const work = new DiskStallDetector(systemClock, report).monitor(() => Promise.resolve())

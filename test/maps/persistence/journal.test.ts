@@ -5,7 +5,7 @@ import { contentOf, Disks, fill } from '../fixtures/persistent.js'
 
 const bytesOf = (disks: Disks): number => disks.files().reduce((sum, file) => sum + statSync(file).size, 0)
 
-t.test('a hot key is appended once per save', async (t) => {
+t.test('a key that changes many times is appended to the file only once per save', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => fill(peer, 1_000))
   const peer = await disks.start()
@@ -29,7 +29,7 @@ t.test('the directory size stays proportional to the data as it is rewritten and
   t.ok(bytesOf(disks) < 1_000)
 })
 
-t.test('a copy taken at any step of a compaction has all keys', async (t) => {
+t.test('a copy of the directory has all keys, at whichever step of a compaction it is taken', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => fill(peer, 1_000))
   let copies = 0
@@ -95,7 +95,7 @@ t.test('a snapshot is rewritten if a partial copy replaces its temporary file', 
   t.strictSame([Object.keys(await disks.read('result')).length, disks.warnings], [100, []])
 })
 
-t.test('flushes without changes write nothing, and share one check of the file', async (t) => {
+t.test('concurrent flushShared() calls with no changes write nothing, and check the file only once', async (t) => {
   const disks = new Disks(t)
   const peer = await disks.start()
   const [before, sizeOf] = [bytesOf(disks), disks.sandbox.spy(RealDirectory.prototype, 'sizeOf')]

@@ -7,7 +7,7 @@ import { Disks, fill } from '../fixtures/persistent.js'
 const draft = '0123456789abcdef.shared.tmp'
 const extensionsOf = (disks: Disks, disk?: string): string[] => disks.files(disk).map(extname).sort()
 
-t.test('a crash during the startup snapshot leaves a temporary file, which the next start removes first', async (t) => {
+t.test('a temporary file left by a crash is removed on the next start, before a new snapshot is written', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => fill(peer, 1_000))
   const create = disks.sandbox.stub(RealDirectory.prototype, 'create')

@@ -18,7 +18,7 @@ const damages: Record<string, [damage: (bytes: Buffer) => Buffer, minKeys: numbe
 }
 
 for (const [what, [damage, minKeys, maxKeys]] of Object.entries(damages)) {
-  t.test(`a file that ${what} loads its intact frames with one warning, and is kept`, async (t) => {
+  t.test(`if a file ${what}, its intact data is loaded with a warning, and the file is kept`, async (t) => {
     const disks = new Disks(t)
     await disks.run((peer) => fill(peer, 1_000))
     await disks.read()
@@ -35,7 +35,7 @@ for (const [what, [damage, minKeys, maxKeys]] of Object.entries(damages)) {
   })
 }
 
-t.test("frames inside a value aren't mistaken for the file's own", async (t) => {
+t.test('a saved file that is stored as a map value is not mistaken for data during corruption recovery', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.map('m').set('embedded', 1), 'b')
   await disks.run((peer) => peer.map('m').set('backup', readFileSync(disks.files('b')[0]!)))
@@ -45,7 +45,7 @@ t.test("frames inside a value aren't mistaken for the file's own", async (t) => 
   t.strictSame(await disks.read(), {})
 })
 
-t.test('an old file loads with a warning, and a renamed one is ignored with a warning', async (t) => {
+t.test('a file over 30 days old loads with a warning, and a renamed file is ignored with a warning', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add())
   disks.pass(31 * day)
@@ -57,7 +57,7 @@ t.test('an old file loads with a warning, and a renamed one is ignored with a wa
   t.strictSame([disks.warnings.length, disks.files().length], [2, 4])
 })
 
-t.test('startup fails without modifying a directory that it cannot use', async (t) => {
+t.test('startup fails if the directory is unusable, and leaves its files unchanged', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.counter('c').add())
   const [file] = disks.files()
@@ -81,7 +81,7 @@ t.test('startup fails without modifying a directory that it cannot use', async (
   t.strictSame([disks.files().length, before.equals(readFileSync(file!))], [2, true])
 })
 
-t.test('overlapping runs in one directory keep the writes of both', async (t) => {
+t.test('when two peers use the same directory at the same time, the writes of both are kept', async (t) => {
   const disks = new Disks(t)
   const old = await disks.start()
   old.counter('c').add(10)
@@ -95,7 +95,7 @@ t.test('overlapping runs in one directory keep the writes of both', async (t) =>
 })
 
 for (const merger of ['the running peer', 'a starting peer']) {
-  t.test(`tombstones outlast a short deletionMS until ${merger} has merged an abandoned file`, async (t) => {
+  t.test(`tombstones are kept past deletionMS until ${merger} has merged a stopped peer's file`, async (t) => {
     const disks = new Disks(t)
     const old = await disks.start()
     for (const key of ['deleted', 'deleted remotely', 'expired']) old.map('m').set(key, 'old')
@@ -125,7 +125,7 @@ for (const merger of ['the running peer', 'a starting peer']) {
   })
 }
 
-t.test("a running peer takes over an abandoned file, so that it can't bring deleted keys back", async (t) => {
+t.test("a running peer merges and removes a stopped peer's file, so that it cannot restore deleted keys", async (t) => {
   const disks = new Disks(t)
   const old = await disks.start()
   const next = await disks.start()

@@ -27,7 +27,7 @@ const endings = {
   'SIGKILL after flushShared()': 'await peer.flushShared(); process.kill(process.pid, "SIGKILL")',
 }
 for (const [what, ending] of Object.entries(endings)) {
-  t.test(`${what} loses nothing, and files don't pile up`, async (t) => {
+  t.test(`no writes are lost on ${what}, and files do not accumulate`, async (t) => {
     const disks = new Disks(t)
     for (let i = 0; i < 3; i++) {
       const script = await spawn(
@@ -43,13 +43,13 @@ for (const [what, ending] of Object.entries(endings)) {
   })
 }
 
-t.test('an exit before ready() warns about unsaved writes', async (t) => {
+t.test('exiting before ready() resolves logs a warning about unsaved writes', async (t) => {
   const script = await spawn(t, new Disks(t), `create().start().counter('c').add(); process.exit()`)
   t.equal(await script.ended, 0)
   t.match(script.stderr, /could save its latest maps and counters; await peer\.ready\(\)/)
 })
 
-t.test('an exit saves the last values of a writer that outpaces the disk', async (t) => {
+t.test('the latest values are saved on exit, even if writes were outpacing the disk', async (t) => {
   const disks = new Disks(t)
   const code = `const peer = await create().start().ready()
     for (let n = 1; n <= 5; n++, await turn()) for (let i = 0; i < 20_000; i++) peer.map('m').set('key ' + i, n)
@@ -60,7 +60,7 @@ t.test('an exit saves the last values of a writer that outpaces the disk', async
   t.equal(Object.values(await disks.read()).filter((n) => n === 5).length, 20_000)
 })
 
-t.test('an exit saves deletions whose tombstones were evicted', async (t) => {
+t.test('deletions are saved on exit, even if their tombstones were evicted', async (t) => {
   const disks = new Disks(t)
   const code = `const peer = await create({ maxSharedBytes: 1 << 16 }).start().ready()
     for (let i = 0; i < 500; i++) peer.map('m').set('key ' + i, 1)
@@ -75,7 +75,7 @@ t.test('an exit saves deletions whose tombstones were evicted', async (t) => {
 })
 
 for (const fits of [true, false]) {
-  t.test(`after a failed save, an exit ${fits ? 'saves what fits now' : 'warns'}`, async (t) => {
+  t.test(`after a failed save, an exiting process ${fits ? 'saves what fits now' : 'warns'}`, async (t) => {
     const disks = new Disks(t)
     const code = `const peer = await create().on('error', () => {}).start().ready()
       for (let i = 0; i < 8; i++) peer.map('large').set('key ' + i, 'x'.repeat(500_000))
@@ -90,7 +90,7 @@ for (const fits of [true, false]) {
   })
 }
 
-t.test('an exit saves everything if an older copy has replaced the file', async (t) => {
+t.test('all data is saved on exit if the file has been replaced by an older copy', async (t) => {
   const disks = new Disks(t)
   const code = `import { cpSync, renameSync, rmSync } from 'node:fs'
     const peer = await create().start().ready(), data = process.argv[2]
@@ -104,7 +104,7 @@ t.test('an exit saves everything if an older copy has replaced the file', async 
   t.strictSame(await disks.read(), { c: 1 })
 })
 
-t.test('an exit with unsaved writes saves everything if the directory has been moved away', async (t) => {
+t.test('all data is saved on exit if there are unsaved writes and the directory has been moved', async (t) => {
   const disks = new Disks(t)
   const code = `import { renameSync } from 'node:fs'
     const peer = await create().start().ready()
@@ -117,7 +117,7 @@ t.test('an exit with unsaved writes saves everything if the directory has been m
   t.strictSame([await disks.read(), disks.warnings], [{ last: 1, c: 1 }, []])
 })
 
-t.test("an exit saves its last writes if another run has merged its file and a snapshot doesn't fit", async (t) => {
+t.test('the last writes are saved on exit even if another peer merged the file and no snapshot fits', async (t) => {
   const disks = new Disks(t)
   const code = `import fs from 'node:fs'
     import { syncBuiltinESMExports } from 'node:module'
@@ -137,7 +137,7 @@ t.test("an exit saves its last writes if another run has merged its file and a s
   t.strictSame(await disks.read(), { last: 1 })
 })
 
-t.test("an exit with nothing to save doesn't recreate a removed directory", async (t) => {
+t.test('exiting with nothing to save does not recreate a removed directory', async (t) => {
   const disks = new Disks(t)
   const code = `import { rmSync } from 'node:fs'
     await create().start().ready()
@@ -153,7 +153,7 @@ const onExitSync = (body: string): string => `import fs from 'node:fs'
   fs.fsyncSync = (fd) => { ${body} }
   syncBuiltinESMExports()`
 
-t.test('an exit syncs its file, and then the directory', { skip: process.platform === 'win32' }, async (t) => {
+t.test('the file and then its directory are fsynced on exit', { skip: process.platform === 'win32' }, async (t) => {
   const code = `${onExitSync(`fs.writeSync(1, fs.fstatSync(fd).isDirectory() ? 'directory\\n' : 'file\\n')`)}
     const peer = await create().start().ready()
     peer.counter('c').add()
@@ -164,7 +164,7 @@ t.test('an exit syncs its file, and then the directory', { skip: process.platfor
 })
 
 for (const bytes of [10, 50_000]) {
-  t.test(`an exit sends a write of ${bytes} bytes even if it is killed while the disk hangs`, async (t) => {
+  t.test(`an exiting process sends its last write (${bytes} bytes) before it waits for fsync`, async (t) => {
     const disks = new Disks(t)
     const reader = await disks.start('b')
     const code = `${onExitSync(`process.kill(process.pid, 'SIGKILL')`)}
@@ -222,16 +222,14 @@ t.test('processes that keep restarting in one directory lose no confirmed write'
 })
 
 for (const size of [3, 4]) {
-  t.test(
-    `three processes keep their data through SIGKILL of all${size === 4 ? ', with a 1.7.0 peer' : ''}`,
-    async (t) => {
-      const disks = new Disks(t)
-      const released = await releasedPackage(releases.find(({ version }) => version === '1.7.0')!.commit)
-      const base = await freePorts(size)
-      const ports = Array.from({ length: size }, (_, i) => base + i)
-      const path = await scriptFile(
-        t,
-        `const [library, port, round, persistShared] = process.argv.slice(2)
+  t.test(`three processes keep their data after SIGKILL${size === 4 ? ', with a 1.7.0 peer' : ''}`, async (t) => {
+    const disks = new Disks(t)
+    const released = await releasedPackage(releases.find(({ version }) => version === '1.7.0')!.commit)
+    const base = await freePorts(size)
+    const ports = Array.from({ length: size }, (_, i) => base + i)
+    const path = await scriptFile(
+      t,
+      `const [library, port, round, persistShared] = process.argv.slice(2)
       const { Telepathine } = await import(library)
       const seeds = ${JSON.stringify(ports.map((port) => `127.0.0.1:${port}`))}
       const peer = await new Telepathine(Number(port), seeds, persistShared && { persistShared }).start().joined()
@@ -244,22 +242,21 @@ for (const size of [3, 4]) {
         await peer.flushShared?.()
         console.log(line)
       }, 50)`,
-      )
-      for (const round of [1, 2, 3]) {
-        const scripts = ports.map((port, i) => {
-          const library = i < 3 ? entryPointUrl('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
-          return new Script(t, path, [library, `${port}`, `${round}`, ...(i < 3 ? [disks.path(`${i}`)] : [])])
-        })
-        const expected = `${round === 1 ? 11 * size : size} ${round * size}`
-        for (const script of scripts) t.ok(await script.prints((lines) => lines.at(-1) === expected), expected)
-        for (const { child } of scripts) child.kill('SIGKILL')
-        await Promise.all(scripts.map(({ ended }) => ended))
-      }
-    },
-  )
+    )
+    for (const round of [1, 2, 3]) {
+      const scripts = ports.map((port, i) => {
+        const library = i < 3 ? entryPointUrl('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
+        return new Script(t, path, [library, `${port}`, `${round}`, ...(i < 3 ? [disks.path(`${i}`)] : [])])
+      })
+      const expected = `${round === 1 ? 11 * size : size} ${round * size}`
+      for (const script of scripts) t.ok(await script.prints((lines) => lines.at(-1) === expected), expected)
+      for (const { child } of scripts) child.kill('SIGKILL')
+      await Promise.all(scripts.map(({ ended }) => ended))
+    }
+  })
 }
 
-t.test('telepathine peer --persist-shared saves the writes of other peers', async (t) => {
+t.test('the peer command with --persist-shared saves the writes of other peers', async (t) => {
   const disks = new Disks(t)
   const writer = await disks.start('none', [], { persistShared: false })
   const flags = ['--no-apps', '--data', disks.path('data'), '--persist-shared', disks.path('a')]
@@ -271,7 +268,7 @@ t.test('telepathine peer --persist-shared saves the writes of other peers', asyn
   t.strictSame([await command.ended, await disks.read()], [0, { flag: true }])
 })
 
-t.test("under the permission model, startup fails unless the grant covers the directory's files", async (t) => {
+t.test("under Node's permission model, startup fails unless the directory's files are writable", async (t) => {
   const disks = new Disks(t)
   const library = pathToFileURL(join(await buildCurrentPackage(t), 'dist/lib/index.js')).href
   const code = `import { Telepathine } from '${library}'

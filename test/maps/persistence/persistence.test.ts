@@ -73,7 +73,7 @@ t.test("each entry's writer is saved, and the security settings can change betwe
   }
 })
 
-t.test('data is loaded even if a seed rejects the peer', async (t) => {
+t.test('saved data is loaded even if a seed rejects the peer', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.map('m').set('saved', 1))
   const seed = await disks.start('b', [], { cluster: 'other' })
@@ -109,7 +109,7 @@ t.test('stop() before ready() saves early writes alongside the existing data', a
   t.strictSame([await disks.read(), disks.warnings], [{ c: 11 }, []])
 })
 
-t.test('the last peer warns about lost keys, but not about saved map entries', async (t) => {
+t.test('the last peer to stop warns about lost per-peer keys, but not about saved map entries', async (t) => {
   const disks = new Disks(t)
   for (const setsKey of [false, true]) {
     const seed = await disks.start('a')
@@ -160,7 +160,7 @@ t.test('a full disk is reported once, and saving resumes automatically', async (
   t.strictSame(contentOf(restarted), { during: 1 })
 })
 
-t.test('the evicted-tombstones warning mentions a shared directory only with persistShared', async (t) => {
+t.test('the warning about evicted tombstones mentions directory sharing only if persistShared is set', async (t) => {
   const disks = new Disks(t)
   for (const persistShared of [disks.path('a'), false] as const) {
     const lines: string[] = []
@@ -189,7 +189,7 @@ t.test('steady writes are saved at most ten times per second, and concurrent flu
   t.notOk(existsSync(disks.path('virtual')), "the real disk isn't touched")
 })
 
-t.test('when all peers start together, each has the newest value from any disk once joined() resolves', async (t) => {
+t.test('after a full cluster restart, each peer has the newest saved value once joined() resolves', async (t) => {
   const sim = new Simulation({ peers: 3, options: { persistShared: 'data' } })
   await sim.run(3_000)
   await captureWarnings(async () => {

@@ -24,7 +24,7 @@ async function diverge(disks: Disks, deletionMS?: number) {
 const merged = { mode: 'new', c: 105 }
 
 for (const deletionMS of [undefined, 10_000]) {
-  t.test(`the disk with the newest data wins however late it returns, with deletionMS ${deletionMS}`, async (t) => {
+  t.test(`the newest saved data wins, however late its peer rejoins (deletionMS: ${deletionMS})`, async (t) => {
     const disks = new Disks(t)
     await diverge(disks, deletionMS)
     disks.pass(7 * day)
@@ -69,24 +69,21 @@ t.test('a tombstone lasts for 30 days of uptime, across restarts and a torn fina
 })
 
 for (const isDown of [false, true]) {
-  t.test(
-    `an expired key's tombstone is dropped after a day of ${isDown ? 'downtime' : 'uptime'}, as on other peers`,
-    async (t) => {
-      const disks = new Disks(t)
-      await disks.run((peer) => {
-        peer.map('m').set('soon', 1, disks.clock.wall() + 1_000)
-        peer.map('m').set('later', 1, disks.clock.wall() + hour)
-        disks.pass(isDown ? 2_000 : 2 * day, peer)
-      })
-      if (isDown) disks.pass(2 * day)
-      const diskless = await disks.start('none', [], { persistShared: false })
-      for (const key of ['soon', 'later']) diskless.map('m').setDefault(key, 'default')
-      t.strictSame(contentOf(await disks.start('a', [diskless])), { soon: 'default', later: 'default' })
-    },
-  )
+  t.test(`an expired key's tombstone is dropped after a day of ${isDown ? 'downtime' : 'uptime'}`, async (t) => {
+    const disks = new Disks(t)
+    await disks.run((peer) => {
+      peer.map('m').set('soon', 1, disks.clock.wall() + 1_000)
+      peer.map('m').set('later', 1, disks.clock.wall() + hour)
+      disks.pass(isDown ? 2_000 : 2 * day, peer)
+    })
+    if (isDown) disks.pass(2 * day)
+    const diskless = await disks.start('none', [], { persistShared: false })
+    for (const key of ['soon', 'later']) diskless.map('m').setDefault(key, 'default')
+    t.strictSame(contentOf(await disks.start('a', [diskless])), { soon: 'default', later: 'default' })
+  })
 }
 
-t.test("a clock that is set earlier than the saved file doesn't extend a TTL", async (t) => {
+t.test('a TTL is not extended if the clock at startup is earlier than when the file was saved', async (t) => {
   const disks = new Disks(t)
   await disks.run((peer) => peer.map('m').set('code', 1, Date.now() + hour))
   disks.wallErrorMs = 20_000 - Date.now()
@@ -96,7 +93,7 @@ t.test("a clock that is set earlier than the saved file doesn't extend a TTL", a
   t.strictSame(await disks.read(), {})
 })
 
-t.test('a default is restored even if an older value and an evicted tombstone precede it in the file', async (t) => {
+t.test('a setDefault() value is restored even if the file has an older value and a deletion for its key', async (t) => {
   const disks = new Disks(t)
   const peer = await disks.start('a', [], { maxSharedBytes: 1 << 16 })
   peer.map('m').set('id', 'first')

@@ -32,7 +32,7 @@ t.test('an action can send requests to other actors', async (t) => {
   t.ok(cluster.mocks.some(({ seen }) => seen.some(({ payload }) => payload === 'pushed')))
 })
 
-t.test("an action's nested requests inherit the deadline of the request that it is serving", async (t) => {
+t.test('a request sent by an action inherits the deadline of the request that triggered the action', async (t) => {
   const cluster = await SimulatedAgents.of(2)
   const ended: unknown[] = []
   class Nested extends Actor {

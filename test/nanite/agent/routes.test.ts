@@ -34,7 +34,7 @@ t.test('routes to the actor with the longest prefix, and defaults to its index m
   }
 })
 
-t.test('an actor replaces another with the same prefix', async (t) => {
+t.test('registering an actor replaces an earlier one with the same prefix', async (t) => {
   const routes = new ActorRoutes()
   const other = new Foo()
   routes.register(new Foo())

@@ -84,7 +84,7 @@ t.test('an exception in a callback is emitted as a peer error and has no other e
   )
 })
 
-t.test('ignores malformed agent advertisements', async (t) => {
+t.test('ignores a peer that publishes a malformed list of routes and tags', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   const stranger = cluster.sim.add()
   const many = Array.from({ length: 20_000 }, (_, i) => `/s/${i}`)
@@ -144,7 +144,7 @@ t.test('reports an agent that sends a malformed response as missing', async (t) 
   t.equal(({} as Record<string, unknown>)['0'], undefined)
 })
 
-t.test('a restarted peer offers the same routes again', async (t) => {
+t.test('an agent serves its routes again after its peer restarts', async (t) => {
   const cluster = await SimulatedAgents.of(2)
   let isStopped = false
   void cluster
@@ -160,7 +160,7 @@ t.test('a restarted peer offers the same routes again', async (t) => {
   t.equal(Object.keys((await cluster.answer('/mock/list', '', 'all')).results).length, 2)
 })
 
-t.test("an agent stopped while its peer is stopped doesn't return when the peer restarts", async (t) => {
+t.test('an agent that is stopped while its peer is down stays stopped when the peer restarts', async (t) => {
   const cluster = await SimulatedAgents.of(1)
   void cluster.peer(0).stop()
   await cluster.sim.run(1_000)
@@ -210,7 +210,7 @@ t.test('selecting one of 1,000 agents takes at most one pass over the list', asy
   }
 })
 
-t.test('a register callback can send a request to its agent', async (t) => {
+t.test('the register callback can send a request to the agent that has just registered', async (t) => {
   const outcomes: unknown[] = []
   const callbacks = {
     register: (identity: string, mapper: Mapper) => {
@@ -238,7 +238,7 @@ t.test('a register callback can send a request to its agent', async (t) => {
   t.strictSame(outcomes.sort(byName), [...all, ...all].sort(byName))
 })
 
-t.test('a blocked agent times out only after agent_timeout, regardless of when its ping is due', async (t) => {
+t.test('a stalled agent times out only after agent_timeout, regardless of when its next ping was due', async (t) => {
   const told: string[] = []
   const callbacks = { register: () => void told.push('register'), timeout: () => void told.push('timeout') }
   const { sim } = await SimulatedAgents.of(1, undefined, { callbacks })

@@ -37,7 +37,7 @@ t.test('runs every push in order even while requests time out and the agent stal
   t.strictSame(lost, [])
 })
 
-t.test('pushes from two mappers wait for the same full agent, with a target or the all selector', async (t) => {
+t.test('no push is lost when two mappers overload one agent using a target and the "all" selector', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(1, 1, () => ({ prefetch: 64 }))
   const other = new Mapper(cluster.peer(1))
   for (const i of numbers(700)) {
@@ -49,7 +49,7 @@ t.test('pushes from two mappers wait for the same full agent, with a target or t
   t.strictSame(lost, [])
 })
 
-t.test("every offline request gets a response, even beyond the agent's capacity", async (t) => {
+t.test("every offline_failsafe request gets a response, even if they exceed the agent's capacity", async (t) => {
   const { cluster, sim, mapper } = await post(1, 1, () => ({ prefetch: 64 }), { offline_failsafe: true })
   let answered = 0
   for (const i of numbers(1_200)) {
@@ -70,7 +70,7 @@ t.test('stop() sends pushes that are waiting for capacity, and reports those tha
   t.equal(sent().length, 1_200)
 })
 
-t.test("a new agent takes part of the backlog, and other routes aren't blocked by it", async (t) => {
+t.test("a backlog of pushes is shared with a new agent, and doesn't block other routes", async (t) => {
   const { cluster, sim, mapper, mails, sent } = await post(100, 2, () => ({ prefetch: 16 }))
   for (const i of numbers(1_200)) mapper.push('/mail/send', i, { tags: ['mail'], offline_failsafe: true })
   cluster.agent(0).tag('mail')
@@ -91,7 +91,7 @@ t.test('a mapper rejects a push while 100,000 are pending', async (t) => {
 })
 
 for (const isBack of [true, false]) {
-  t.test(`the backlog of a killed agent ${isBack ? 'runs after its restart' : 'is eventually reported'}`, async (t) => {
+  t.test(`a killed agent's backlog ${isBack ? 'runs after its restart' : 'is eventually reported'}`, async (t) => {
     const { cluster, sim, mapper, lost } = await post(5_000, 1, () => ({ prefetch: 1 }), { agent_timeout: 5 })
     for (const i of numbers(1_030)) mapper.push('/mail/send', i)
     await sim.run(100)

@@ -25,7 +25,7 @@ const faults = [
 t.setTimeout(300_000 * rounds)
 
 t.test(
-  `every push and request runs or is reported while processes stop, crash and restart (seed ${seed})`,
+  `every push and request runs or is reported as lost while processes stop and crash (seed ${seed})`,
   {
     timeout: 300_000 * rounds,
   },

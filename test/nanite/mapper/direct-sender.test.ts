@@ -6,7 +6,7 @@ import { captureWarnings } from '../../fixtures/warnings.js'
 import { facts, Mail, numbers, oneAtATime, post, sorted } from '../fixtures/mail.js'
 import { SimulatedAgents } from '../fixtures/simulated-agents.js'
 
-t.test("a push ignores the mapper's timeout, but is reported if its own timeout expires", async (t) => {
+t.test("a push ignores the mapper's default timeout, but is reported as lost if its own timeout expires", async (t) => {
   const { sim, mapper, sent, lost } = await post(200, 1, oneAtATime, { timeout: 500 })
   for (const i of numbers(5)) mapper.push('/mail/send', i)
   mapper.push('/mail/send', 'urgent', { timeout: 300 })
@@ -20,7 +20,7 @@ t.test("a push ignores the mapper's timeout, but is reported if its own timeout 
   t.match(lost[0], { type: '/mail/send', token: /^[0-9a-f]{32}$/, message: /^a push of "\/mail\/send" / })
 })
 
-t.test('an unserializable payload throws for a push, and is reported for a request with no callback', async (t) => {
+t.test('an unserializable payload makes push() throw, and a request with no callback emit an error', async (t) => {
   const { sim, mapper, lost } = await post(1, 1)
   const payload = { onSent(): void {} }
   t.throws(() => mapper.push('/mail/send', payload), { code: 'ERR_VALUE', message: /onSent/ })
@@ -31,7 +31,7 @@ t.test('an unserializable payload throws for a push, and is reported for a reque
   t.equal(mapper.pending, 0)
 })
 
-t.test('reports the pushes of a killed agent as errors, or as warnings if there is no listener', async (t) => {
+t.test('pushes lost with a killed agent are emitted as errors, or as warnings if there is no listener', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(200, 2, oneAtATime)
   for (const i of numbers(3)) mapper.push('/mail/send', i)
   await sim.run(300)
@@ -52,7 +52,7 @@ t.test('reports the pushes of a killed agent as errors, or as warnings if there 
   t.match(warnings, { length: 2, 0: /may have been lost/ }, 'the first, and the sum of the others')
 })
 
-t.test('an agent that shuts down returns its waiting pushes, and another agent runs them', async (t) => {
+t.test('an agent that shuts down returns its queued pushes, which the mapper sends to another agent', async (t) => {
   const { cluster, sim, mapper, mails, lost } = await post(200, 2, oneAtATime)
   for (const i of numbers(5)) mapper.push('/mail/send', i)
   await sim.run(50)
@@ -66,7 +66,7 @@ t.test('an agent that shuts down returns its waiting pushes, and another agent r
 })
 
 for (const part of ['agent', 'peer'] as const) {
-  t.test(`pushes outlive their mapper, and the agent reports unfinished ones when its ${part} stops`, async (t) => {
+  t.test(`an agent runs a stopped mapper's pushes, and reports unfinished ones when the ${part} stops`, async (t) => {
     const { cluster, sim, mapper, sent, errors, lost } = await post(200, 1, oneAtATime)
     for (const i of numbers(4)) mapper.push('/mail/send', i)
     await mapper.stop()
@@ -81,7 +81,7 @@ for (const part of ['agent', 'peer'] as const) {
   })
 }
 
-t.test('a stopping peer reports how many offline requests are waiting, and sends them on restart', async (t) => {
+t.test('a stopping peer reports how many offline_failsafe pushes are waiting, and sends them on restart', async (t) => {
   const { cluster, sim, mapper, lost } = await post(1, 1, undefined, { offline_failsafe: true })
   mapper.push('/late/send', 'kept')
   void cluster.peer(1).stop()
@@ -94,7 +94,7 @@ t.test('a stopping peer reports how many offline requests are waiting, and sends
   t.strictSame(mail.sent, ['kept'])
 })
 
-t.test('a denied push is reported', async (t) => {
+t.test("a push that the agent's security policy denies is reported as an error", async (t) => {
   const { cluster, sim, mapper, lost } = await post(1, 1)
   cluster.agent(0).register_security(() => false)
   mapper.push('/mail/send', 1)
@@ -159,7 +159,7 @@ t.test('requests and pushes go to another agent if the first no longer serves th
   t.equal(sorted(mails[1]?.sent ?? []), '1,2')
 })
 
-t.test("discards the routes and status of a restarted agent's previous incarnation", async (t) => {
+t.test("a mapper discards an agent's old routes and status when the agent's peer restarts", async (t) => {
   const { cluster, sim, mapper } = await post(1, 2, oneAtATime, { callbacks: { timeout: () => false } })
   sim.crash(0)
   sim.crash(1, { silent: true })
@@ -173,7 +173,7 @@ t.test("discards the routes and status of a restarted agent's previous incarnati
   )
 })
 
-t.test('reports a push whose frame is dropped even if the mapper sees no disconnect', async (t) => {
+t.test('reports a push that is dropped in transit, even if the mapper sees no disconnect', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(12_000, 1)
   mapper.push('/mail/send', 'slow')
   await sim.run(10)
@@ -203,7 +203,7 @@ t.test('a stalled mapper sends nothing to an agent that was killed during the st
   )
 })
 
-t.test('a mapper that stalls for longer than agent_timeout keeps its agents', async (t) => {
+t.test("a mapper doesn't time out its agents after it has stalled for longer than agent_timeout", async (t) => {
   const timeout = stub()
   const { sim } = await post(1, 2, undefined, { callbacks: { timeout } })
   sim.pause(2, 20_000)

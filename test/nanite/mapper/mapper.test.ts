@@ -52,7 +52,7 @@ long('every request calls back once within its timeout while agents crash and re
   for (const mapper of mappers) t.equal(mapper.pending, 0)
 })
 
-t.test('stop() calls back all pending requests and rejects new ones', async (t) => {
+t.test('stop() calls the callbacks of all pending requests, and later requests throw', async (t) => {
   const cluster = await SimulatedAgents.of(1, undefined, { offline_failsafe: true })
   const running = cluster.ask('/mock/late', 5_000)
   const waiting = cluster.ask('/nobody/knows')
@@ -77,7 +77,7 @@ t.test('stop() calls back all pending requests and rejects new ones', async (t) 
   t.strictSame(late.outcomes[0]?.results, { [cluster.name(0)]: 'at last' })
 })
 
-t.test('an agent runs at most prefetch requests at a time, and overflow goes to other agents', async (t) => {
+t.test('an agent runs no more requests than its prefetch option allows, and the rest go to other agents', async (t) => {
   const cluster = await SimulatedAgents.of(2, (i) => ({ prefetch: 1, status_proc: () => i }))
   let running = 0
   let most = 0
@@ -108,7 +108,7 @@ t.test('payloads and results can be any serializable value', async (t) => {
   t.strictSame(job.missing, [{ agent: name, reason: 'ERR_VALUE' }])
 })
 
-t.test("an offline request calls back at the mapper's timeout, and warns if that is the default", async (t) => {
+t.test("an offline_failsafe request uses the mapper's timeout, with a warning if that is the default", async (t) => {
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true, timeout: 300 })
   const short = cluster.ask('/nobody/knows')
   const usual = cluster.ask('/nobody/knows', '', { offline_failsafe: true }, new Mapper(cluster.peer(0)))
@@ -134,7 +134,7 @@ t.test('supports a timeout and a grace period longer than the maximum setTimeout
   t.strictSame(outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })
 
-t.test('least_loaded compares array statuses element by element', async (t) => {
+t.test('the least_loaded selector compares array statuses element by element', async (t) => {
   const cluster = await SimulatedAgents.of(2, (i) => ({ status_proc: () => [10 - i, 0] }))
   t.strictSame(Object.keys((await cluster.answer('/mock/list')).results), [cluster.name(1)])
 })

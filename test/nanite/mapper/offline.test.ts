@@ -103,7 +103,7 @@ t.test('an exception in an action becomes the response to a queued request', asy
   t.match(job.errors[agent.identity], { name: 'RangeError' })
 })
 
-t.test('a queued offline_failsafe request survives its mapper', async (t) => {
+t.test('an offline_failsafe request stored in the queue still runs after its mapper has stopped', async (t) => {
   const { mapper: newMapper, agent: newAgent, stored } = await stage(t)
   const echo = spy(Mock.prototype, 'echo')
   t.teardown(() => echo.restore())
@@ -142,14 +142,14 @@ t.test("a persistent request can time out, requires a queue, and can't have a ta
   t.throws(() => bare.request('/mock/echo', 1, persistent), { code: 'ERR_OPTION', message: /openQueue/ })
 })
 
-t.test('a persistent push to a closed queue is reported before stop() resolves', async (t) => {
+t.test('a persistent push to a closed queue is reported as an error before stop() resolves', async (t) => {
   const { mapper, errors } = await (await stage(t)).closed()
   mapper.push('/mock/echo', 'unstored')
   await mapper.stop()
   t.match(errors, [{ code: 'ERR_QUEUE', type: '/mock/echo', payload: 'unstored' }])
 })
 
-t.test("a queued offline request calls back at the mapper's timeout but stays in the queue", async (t) => {
+t.test('an offline_failsafe request calls back when it times out, but stays in the queue', async (t) => {
   const { mapper: newMapper, stored } = await stage(t)
   const mapper = await newMapper({ offline_failsafe: true, timeout: 20 })
   const jobs: Job[] = []

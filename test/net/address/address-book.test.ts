@@ -2,7 +2,7 @@ import t from 'tap'
 import { HostResolver } from '../../../lib/net/address/host-resolver.js'
 import { AddressBook } from '../../../lib/net/address/address-book.js'
 
-t.test("a destination keeps the peer's name but uses the host and port from the address map", async (t) => {
+t.test("find() keeps the peer's name, but takes the host and port from the address map", async (t) => {
   const addresses = new AddressBook({ '10.0.0.1': 'localhost', '10.0.0.2:1': '[::1]:2' })
   t.strictSame(addresses.find(':9000'), { name: '127.0.0.1:9000', host: '127.0.0.1', port: 9_000, family: 4 })
   t.strictSame(addresses.find('10.0.0.1:7'), { name: '10.0.0.1:7', host: 'localhost', port: 7, family: 0 })
@@ -10,7 +10,7 @@ t.test("a destination keeps the peer's name but uses the host and port from the 
   t.equal(addresses.find('10.0.0.1:7'), addresses.find('10.0.0.1:7'), 'remembered')
 })
 
-t.test('a malformed address has no destination', async (t) => {
+t.test('find() returns undefined for a malformed address', async (t) => {
   const addresses = new AddressBook({})
   for (const to of ['', ':', ':0', 'nonsense', '1.2.3:4']) t.equal(addresses.find(to), undefined)
 })

@@ -128,7 +128,7 @@ t.test("detects a host's IP family and whether it is a loopback address", async 
   t.strictSame(['::', '10.0.0.1', 'example.com', 'fe80::1%eth0'].map(isLoopback), [false, false, false, false])
 })
 
-t.test('remote hosts may contain any interface name', async (t) => {
+t.test('a remote IPv6 address may have any interface name as its zone ID', async (t) => {
   t.equal(remoteHost('::ffff:10.0.0.1'), '10.0.0.1')
   for (const host of ['10.0.0.1', '::1', 'fe80::1%br-4f2a', 'fe80::1%\u00e9<b>%.[1]: ']) {
     t.equal(remoteHost(host), host)
@@ -152,7 +152,7 @@ t.test('every peer name that the protocol accepts is a valid address', async (t)
   t.pass()
 })
 
-t.test('the address map prefers entries with a port and is not applied recursively', async (t) => {
+t.test('the address map prefers a host:port entry over a host entry, and is not applied recursively', async (t) => {
   const look = createAddressMapper({
     '10.0.0.1': 'Gateway',
     '10.0.0.1:9001': '[::1]:19001',

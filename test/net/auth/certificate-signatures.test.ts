@@ -32,7 +32,7 @@ for (const kind of ['ed25519', 'ec', 'rsa']) {
   })
 }
 
-t.test('a certificate is trusted only for its names and for incarnations started while it was valid', async (t) => {
+t.test('a certificate is trusted only for its own hosts, and only if it was valid when the peer started', async (t) => {
   const { certificate } = new CertificateSignatures(of('ed25519')).signer()
   const isTrusted = (who: string, since: number): boolean => verifier.trust(certificate, who, since) !== undefined
   t.ok(isTrusted('127.0.0.1:1', now))
@@ -66,7 +66,7 @@ t.test('certificates from another issuer or for another purpose are rejected', a
   }
 })
 
-t.test('a signer keeps its key when the certificate is replaced', async (t) => {
+t.test('an existing signer keeps using the old key after the certificate is replaced', async (t) => {
   const certificates = of('ec')
   const signatures = new CertificateSignatures(certificates)
   const before = signatures.signer()
@@ -78,7 +78,7 @@ t.test('a signer keeps its key when the certificate is replaced', async (t) => {
   t.notMatch(inspect(signatures, { depth: 9, showHidden: true }), /PRIVATE/)
 })
 
-t.test('a hash covers both of its inputs, and salts are random', async (t) => {
+t.test('hash() hashes the concatenation of its two inputs, and salt() returns random bytes', async (t) => {
   for (const length of [0, 1, 100, 4_096, 5_000]) {
     const bytes = Buffer.alloc(length + 10, 'x')
     const whole = verifier.hash(bytes, new Uint8Array(0))

@@ -35,7 +35,7 @@ async function sessionOf(t: Test): Promise<Buffer> {
   return session
 }
 
-t.test("recognizes a peer's ClientHello by the identity of its network key", async (t) => {
+t.test('recognizes a ClientHello from a peer by its PSK identity', async (t) => {
   const keys = new KeyAuthenticator(new Keyring(['a key of the cluster'], 'test'), 1_000)
   const peer = await firstBytes(t, (port) => keys.dial({ port, host: '127.0.0.1' }))
   t.equal(offersNetworkKey(peer), true)
@@ -47,7 +47,7 @@ t.test("recognizes a peer's ClientHello by the identity of its network key", asy
   t.equal(offersNetworkKey(resumed), false)
 })
 
-t.test("waits for the complete ClientHello, and does not mistake a corrupt one for a peer's", async (t) => {
+t.test('waits for a complete ClientHello, and does not treat a corrupt one as coming from a peer', async (t) => {
   const keys = new KeyAuthenticator(new Keyring(['a key of the cluster'], 'test'), 1_000)
   const hello = await firstBytes(t, (port) => keys.dial({ port, host: '127.0.0.1' }))
   for (let length = 0; length < hello.length; length++) t.equal(offersNetworkKey(hello.subarray(0, length)), undefined)

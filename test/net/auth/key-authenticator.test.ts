@@ -32,7 +32,7 @@ function groupOf(chunks: readonly Buffer[]): number | undefined {
   return undefined
 }
 
-t.test('a peer with the key is accepted, and the session has forward secrecy', async (t) => {
+t.test('a peer with the network key is accepted, and the session has forward secrecy', async (t) => {
   const authenticator = withKey()
   const { port, next } = await listen(t, authenticator)
   const relay = await Relay.open(t)
@@ -60,7 +60,7 @@ t.test('both sides reject a different key, or the same key with a different clus
   }
 })
 
-t.test("knowing the key's identity, which is visible on the wire, is not enough to connect", async (t) => {
+t.test('knowing the PSK identity, which is sent in plaintext, is not enough to connect', async (t) => {
   const { port, next } = await listen(t, withKey())
   const { identity } = ringOf(secret).first
   const pskCallback = (): { psk: Buffer; identity: string } => ({ psk: randomBytes(32), identity })
@@ -68,7 +68,7 @@ t.test("knowing the key's identity, which is visible on the wire, is not enough 
   t.equal(await next(), noCommonKey)
 })
 
-t.test('both sides reject certificates, regardless of their CA', async (t) => {
+t.test('with a network key, both client and server reject certificate authentication', async (t) => {
   const { port, next } = await listen(t, withKey())
   const { cert, key, ca } = certificatesOf('one')
   const options = { cert: Buffer.from(cert), key: Buffer.from(key), ca: Buffer.from(ca) }
@@ -93,7 +93,7 @@ t.test('TLS 1.2 is rejected', async (t) => {
   t.equal(await next(), noCommonKey)
 })
 
-t.test('garbage gets at most a TLS alert in response, and a partial handshake gets nothing', async (t) => {
+t.test('the server responds to garbage with at most a TLS alert, and ignores a partial handshake', async (t) => {
   const { port, next } = await listen(t, new KeyAuthenticator(ringOf(secret), 50))
   const garbage = await send(t, port, Buffer.concat([Uint8Array.of(0x16, 3, 1, 2, 0), randomBytes(600)]))
   t.equal(await next(), noCommonKey)

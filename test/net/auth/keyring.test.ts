@@ -4,7 +4,7 @@ import { Keyring } from '../../../lib/net/auth/keyring.js'
 
 const secret = 'correct horse battery staple'
 
-t.test('the first key is the primary one, and every key can be looked up by ID or identity', async (t) => {
+t.test('the first key is the primary key, and every key can be looked up by its ID or PSK identity', async (t) => {
   const ring = new Keyring([secret, 'another key of some length'], 'test')
   const other = new Keyring(['another key of some length'], 'test').first
   t.equal(ring.find(ring.first.id), ring.first)
@@ -14,7 +14,7 @@ t.test('the first key is the primary one, and every key can be looked up by ID o
   t.equal(ring.identified('__proto__'), undefined)
 })
 
-t.test('derived keys depend on the key, cluster and purpose, and are stable across releases', async (t) => {
+t.test('derived keys depend on the network key, cluster name and purpose, but not on the release', async (t) => {
   const rings = [new Keyring([secret], 'test'), new Keyring([secret], 'other'), new Keyring([`${secret} `], 'test')]
   const derived = rings.flatMap(({ first: { id, datagrams, connections } }) => [
     id,
@@ -26,7 +26,7 @@ t.test('derived keys depend on the key, cluster and purpose, and are stable acro
   t.equal(new Keyring([secret], 'test').first.identity, pinnedIdentity)
 })
 
-t.test('keys that differ only in quotes or line endings are compatible', async (t) => {
+t.test('network keys that differ only in surrounding quotes or a trailing newline are compatible', async (t) => {
   const ringOf = (key: string): Keyring => new Keyring([key], 'test')
   const forms = [secret, `${secret}\n`, `${secret}\r`, `${secret}\r\n`, `"${secret}"`, `'${secret}'`, `"${secret}"\r`]
   for (const form of forms) {

@@ -41,7 +41,7 @@ t.test('senders do not affect each other', async (t) => {
   }
 })
 
-t.test('active senders are kept, and idle ones are evicted after two periods', async (t) => {
+t.test('active senders are kept, and idle senders are eventually evicted', async (t) => {
   const filter = new ReplayFilter(1_000, 0)
   t.ok(filter.isNew('quiet', 1, 0))
   t.ok(filter.isNew('loud', 1, 0))

@@ -53,7 +53,7 @@ t.test('a changed, missing or added byte is detected', async (t) => {
   t.equal(text(b.open(sealed)), 'one two', 'the unchanged datagram is still accepted')
 })
 
-t.test('a different key or cluster is reported as a mismatch, not as corruption', async (t) => {
+t.test('a different network key or cluster name is reported as a mismatch, not as corruption', async (t) => {
   const sealed = sealOf([old]).seal(parts)
   t.match(text(sealOf([young]).open(sealed)), /another network key, or for another cluster/)
   t.match(text(sealOf([old], Date.now, 'other').open(sealed)), /another network key, or for another cluster/)
@@ -92,7 +92,7 @@ t.test('a newly started receiver rejects datagrams older than 30 s', async (t) =
   )
 })
 
-t.test('datagrams from a clock that is more than 30 s ahead are rejected', async (t) => {
+t.test("a datagram is rejected if the sender's clock is more than 30 s ahead", async (t) => {
   const now = 1_800_000_000_000
   const b = sealOf([old], () => now)
   t.equal(text(b.open(sealOf([old], () => now + 29_000).seal(parts))), 'one two')

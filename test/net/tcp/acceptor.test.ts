@@ -83,7 +83,7 @@ async function closed(socket: Socket): Promise<void> {
   if (!socket.closed) await once(socket, 'close')
 }
 
-t.test('the peer handler receives all bytes, however they are split', async (t) => {
+t.test('the handler for peer connections receives all bytes, however they are split', async (t) => {
   const { log, send } = await serve(t, {})
   const bytes = Buffer.concat([preamble, Buffer.from('hello')])
   await closed(await send(bytes))
@@ -92,13 +92,13 @@ t.test('the peer handler receives all bytes, however they are split', async (t) 
   t.equal(log[1], `peer ${bytes.toString('latin1')}`)
 })
 
-t.test('the HTTP handler receives the first bytes, then the rest from the socket', async (t) => {
+t.test('the HTTP handler receives the bytes already read, and reads the rest from the socket', async (t) => {
   const { log, send } = await serve(t, {}, 'http')
   await closed(await send('GE', 'T / HTTP/1.1\r\n', '\r\n'))
   t.strictSame(log, ['http GET / HTTP/1.1\r\n', 'body \r\n'])
 })
 
-t.test('rejects HTTP without a handler, TLS without a key, garbage and incomplete requests', async (t) => {
+t.test('rejects garbage, incomplete requests, and HTTP or TLS if they are not enabled', async (t) => {
   const { log, send } = await serve(t, { helloTimeoutMs: 50 })
   for (const bytes of ['GET / HTTP/1.1\r\n', Uint8Array.of(0x16, 3, 1, 0), 'SSH-2.0', 'PO']) {
     await closed(await send(bytes))
@@ -106,7 +106,7 @@ t.test('rejects HTTP without a handler, TLS without a key, garbage and incomplet
   t.strictSame(log, ['speaks HTTP', 'uses TLS, but this peer has no key', 'not a peer', 'no hello within 50 ms'])
 })
 
-t.test('new silent connections evict the oldest ones', async (t) => {
+t.test('when too many connections have sent nothing, new connections evict the oldest', async (t) => {
   const { log, send } = await serve(t, { maxUnidentified: 3 })
   await Promise.all([1, 2, 3, 4, 5, 6].map(() => send(new Uint8Array(0))))
   await closed(await send(preamble))
@@ -114,7 +114,7 @@ t.test('new silent connections evict the oldest ones', async (t) => {
   t.equal(log.filter((line) => line.startsWith('slow')).length, 4)
 })
 
-t.test('silent connections are closed without being reported as rejected', async (t) => {
+t.test('connections that send nothing are closed without being reported as rejected', async (t) => {
   const { log, send } = await serve(t, { helloTimeoutMs: 100 })
   await Promise.all([closed(await send()), closed(await send())])
   t.strictSame(log, [])
@@ -140,7 +140,7 @@ t.test('a server that shares the port gets every connection that is not from a p
   t.strictSame(log, [...others.map((text) => `client ${text}`), peer])
 })
 
-t.test("a shared server's clients neither count toward peer limits nor get closed by them", async (t) => {
+t.test('the connection limits for peers do not apply to the clients of a server that shares the port', async (t) => {
   const { log, send } = await serve(t, { helloTimeoutMs: 60_000, maxUnidentified: 2, maxInbound: 2 }, 'server')
   const silent = await Promise.all(Array.from({ length: 20 }, () => send()))
   await closed(await send(preamble))
@@ -155,7 +155,7 @@ t.test("a shared server's clients neither count toward peer limits nor get close
   )
 })
 
-t.test('a silent connection is passed to the server after helloMs, or when the acceptor closes', async (t) => {
+t.test('a connection that sends nothing goes to the HTTP server after helloTimeoutMs, or on close()', async (t) => {
   const quick = await serve(t, { helloTimeoutMs: 20 }, 'server')
   const [silent, half] = [await quick.send(), await quick.send('P')]
   await closed(half)

@@ -37,7 +37,7 @@ async function connectReader(t: Test, port: number, instance: string, compress: 
   return { name, socket, decoder, frames, errors }
 }
 
-t.test('the window is full at its limit, and acknowledgments reopen it', async (t) => {
+t.test('the window is full at maxUnackedBytes, and acknowledgments reopen it', async (t) => {
   const window = new CompressionWindow()
   window.recordSent(maxUnackedBytes - 1)
   t.notOk(window.isFull)
@@ -54,7 +54,7 @@ t.test("extra acknowledgments don't enlarge the window", async (t) => {
   t.ok(window.isFull)
 })
 
-t.test('the receiver carries the remainder over to the next acknowledgment', async (t) => {
+t.test('the receiver acknowledges every bytesPerAck bytes, and carries the remainder over', async (t) => {
   const window = new CompressionWindow()
   const reads = [bytesPerAck - 1, 1, 2.5 * bytesPerAck, 0.5 * bytesPerAck]
   t.strictSame(
@@ -63,7 +63,7 @@ t.test('the receiver carries the remainder over to the next acknowledgment', asy
   )
 })
 
-t.test('a sender with a full window waits for acknowledgments, and reports if none arrive', async (t) => {
+t.test('a sender with a full window waits for acknowledgments, and reports the peer if none arrive', async (t) => {
   const sender = await open(t, { pingAfterMs: 20, sweepIntervalMs: 10 })
   const reader = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(reader.name, [frame], true)
@@ -80,7 +80,7 @@ t.test('a sender with a full window waits for acknowledgments, and reports if no
   }
 })
 
-t.test('two peers can fill their windows at the same time', async (t) => {
+t.test('two peers that fill their send windows at the same time do not deadlock', async (t) => {
   const [a, b] = await Promise.all([open(t), open(t)])
   a.transport.sendFrame(b.name, [Buffer.from('connect')])
   await b.until('frame')
@@ -92,14 +92,14 @@ t.test('two peers can fill their windows at the same time', async (t) => {
   await until(() => a.transport.traffic.frameBytesOut === b.transport.traffic.frameBytesIn)
 })
 
-t.test('closing a transport still sends the frames that are waiting for the window', async (t) => {
+t.test('close() still sends the frames that are blocked by a full window', async (t) => {
   const [a, b] = await Promise.all([open(t), open(t)])
   a.transport.sendFrame(b.name, [frame], true)
   await a.transport.close(60_000)
   t.ok(frame.equals((await b.until('frame')).bytes))
 })
 
-t.test('if a peer without compression takes over mid-frame, it gets the whole frame uncompressed', async (t) => {
+t.test('if a peer reconnects without compression mid-frame, the whole frame is resent uncompressed', async (t) => {
   const sender = await open(t)
   const first = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(first.name, [frame], true)

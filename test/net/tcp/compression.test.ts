@@ -64,7 +64,7 @@ t.test('a payload is padded to keep its compression ratio at or below 8:1', asyn
   t.equal(compressed(Buffer.alloc(8_001))?.length, 1_001)
 })
 
-t.test('a payload is accepted up to each limit, and rejected beyond it', async (t) => {
+t.test('decompress() enforces the limits on decompressed size and compression ratio exactly', async (t) => {
   for (const [accepted, rejected, cause, reason] of [
     [[8_000, 1_000], [8_001, 1_000], 'size', 'of 1000 bytes expands to more than 8000'],
     [[65_536, 9_000], [65_537, 9_000], 'size', 'of 9000 bytes expands to more than 65536'],
@@ -137,7 +137,7 @@ t.test('acknowledgments can arrive between the chunks of a frame', async (t) => 
   t.strictSame(received, { frames: [frame], acks: 3 })
 })
 
-t.test('compressed chunks and acknowledgments are rejected unless they were negotiated', async (t) => {
+t.test('compressed chunks and acknowledgments are rejected unless compression was negotiated', async (t) => {
   for (const bytes of [wireOf(queueOf(Buffer.alloc(10_000))), encodeAcks(1)]) {
     const { received, decoder } = decoderOf(1 << 20, false)
     t.strictSame(decoder.push(bytes), { cause: 'malformed', reason: 'unexpected compressed chunk' })

@@ -37,14 +37,14 @@ for (const host of ['127.0.0.1', '::1']) {
   })
 }
 
-t.test('a closed connection has no unacknowledged bytes to report', async (t) => {
+t.test('the number of unacknowledged bytes is undefined for a closed connection', async (t) => {
   const [near] = await pair(t, '127.0.0.1')
   near.destroy()
   await once(near, 'close')
   t.equal((await readSendQueueStates())(near), undefined)
 })
 
-t.test('a connection\'s state is "loaded" while it has unread or unacknowledged bytes', { skip }, async (t) => {
+t.test('readTcpStatesSync() reports "loaded" while there are unread or unacknowledged bytes', { skip }, async (t) => {
   const [near, far] = await pair(t, '127.0.0.1')
   const stateOf = (socket: Socket) => readTcpStatesSync()?.(socket)
   t.equal(stateOf(far), 'empty')

@@ -34,15 +34,11 @@ function exit(...links: PeerLink[]): boolean {
 }
 
 for (const how of ['end', 'destroy'] as const) {
-  t.test(
-    `a peer that called ${how}() on its socket before the last write is not treated as a reader`,
-    onLinux,
-    async (t) => {
-      t.ok(exit(await linkTo(t, 'ended:1', how), await linkTo(t, 'busy:1')))
-    },
-  )
+  t.test(`writes are not treated as delivered to a peer that has called ${how}() on its socket`, onLinux, async (t) => {
+    t.ok(exit(await linkTo(t, 'ended:1', how), await linkTo(t, 'busy:1')))
+  })
 
-  t.test(`the exit flush reports no loss if the only peer has called ${how}()`, onLinux, async (t) => {
+  t.test(`no writes are reported as lost if the only other peer called ${how}() on its socket`, onLinux, async (t) => {
     t.notOk(exit(await linkTo(t, 'ended:1', how)))
   })
 }

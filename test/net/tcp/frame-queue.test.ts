@@ -56,7 +56,7 @@ t.test("the queue's byte and frame counts match exactly what is written", async 
   }
 })
 
-t.test('a small frame overtakes the remaining chunks of a bulk frame', async (t) => {
+t.test('a small frame overtakes the remaining chunks of a large frame', async (t) => {
   const queue = of(10 * maxChunkBytes)
   const batches = [queue.take()!]
   t.ok(batches[0]!.bytes <= maxChunkBytes + 4, 'one chunk at a time')
@@ -74,7 +74,7 @@ t.test('many small frames are split into size-limited batches, in order', async 
   t.strictSame(received(batches), lengths)
 })
 
-t.test('rewind() restarts a partially sent bulk frame', async (t) => {
+t.test('rewind() restarts a partially sent large frame from its first chunk', async (t) => {
   const queue = of(3 * maxChunkBytes + 5)
   const { bytes } = queue
   queue.take()
@@ -103,7 +103,7 @@ t.test('clear() returns the number of dropped frames', async (t) => {
   t.strictSame([queue.bytes, queue.frames, queue.take()], [0, 0, undefined])
 })
 
-t.test('mark() tracks only earlier frames, even if later ones overtake them and keep the queue full', async (t) => {
+t.test('mark() reports when the frames queued before it have been sent, regardless of later frames', async (t) => {
   const queue = new FrameQueue()
   queue.add([new Uint8Array(100_000)])
   const waits = queue.mark()

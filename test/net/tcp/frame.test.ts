@@ -74,7 +74,7 @@ t.test('frames are decoded when they arrive one byte at a time', async (t) => {
   t.equal(decoder.hasPartialFrame, false)
 })
 
-t.test('a truncated stream yields its complete frames and leaves the decoder pending', async () => {
+t.test('a truncated stream yields its complete frames, and the decoder waits for the rest', async () => {
   const bytes = wire([small(Buffer.from('first')), small(Buffer.from('second'))])
   assertProperty(
     fc.property(fc.nat(bytes.length), (length) => {
@@ -90,7 +90,7 @@ t.test('a truncated stream yields its complete frames and leaves the decoder pen
   )
 })
 
-t.test('invalid input never throws, and memory use stays proportional to its size', async () => {
+t.test('invalid input never throws, and memory use stays proportional to the input size', async () => {
   const headers = fc.oneof(fc.nat(0xffff_ffff), fc.constantFrom(3, 70_000, bulkBit + 9, 65_536)).map(header)
   const hostile = fc.array(fc.oneof(fc.uint8Array({ maxLength: 300 }), headers))
   assertProperty(
@@ -136,7 +136,7 @@ t.test('invalid lengths are rejected before the payload arrives', async (t) => {
   t.equal(decoderOf(100).decoder.push(header(100)), undefined)
 })
 
-t.test('a bulk frame is rejected at the chunk that exceeds the limit', async (t) => {
+t.test('a multi-chunk frame is rejected as soon as a chunk would exceed the frame size limit', async (t) => {
   const { frames, decoder } = decoderOf(2 * maxChunkBytes)
   const chunk = Buffer.concat([header(bulkBit + moreBit + maxChunkBytes), Buffer.alloc(maxChunkBytes)])
   t.equal(decoder.push(chunk), undefined)
@@ -145,7 +145,7 @@ t.test('a bulk frame is rejected at the chunk that exceeds the limit', async (t)
   t.equal(frames.length, 0)
 })
 
-t.test('small frames are delivered between the chunks of a bulk frame', async (t) => {
+t.test('small frames are delivered between the chunks of a large frame', async (t) => {
   const { frames, decoder } = decoderOf()
   const piece = Buffer.alloc(maxChunkBytes, 1)
   const chunks = [
@@ -175,7 +175,7 @@ t.test('a frame within one read is not copied, but a frame that spans two reads 
   )
 })
 
-t.test('large parts are not copied, and small ones are merged into one buffer', async (t) => {
+t.test('encodeChunks() merges small parts into one buffer and does not copy large parts', async (t) => {
   const large = Buffer.alloc(10_000)
   const [a, b, c, d] = ['a', 'b', 'c', 'd'].map((letter) => Buffer.from(letter)) as [Buffer, Buffer, Buffer, Buffer]
   const buffers = encodeChunks([small(a), small(b, large, c), small(d)])

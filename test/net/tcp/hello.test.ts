@@ -14,7 +14,7 @@ const hello = {
 
 const frameOf = (bytes: Uint8Array): Uint8Array => bytes.subarray(preamble.length + 4)
 
-t.test('a hello follows the preamble and a length prefix, and round-trips', async (t) => {
+t.test('a hello message round-trips, and is preceded by the preamble and a length prefix', async (t) => {
   const bytes = Buffer.from(encodeHello(hello))
   t.ok(bytes.subarray(0, 8).equals(preamble))
   t.equal(bytes.readUInt32BE(8), bytes.length - 12)
@@ -22,7 +22,7 @@ t.test('a hello follows the preamble and a length prefix, and round-trips', asyn
   t.equal(bytes.length, 8 + 4 + 17 + 9 + 10)
 })
 
-t.test('a truncated hello is rejected, and additional fields are ignored', async (t) => {
+t.test('a truncated hello message is rejected, and additional fields are ignored', async (t) => {
   const frame = frameOf(encodeHello(hello))
   for (let length = 0; length < frame.length; length++) {
     t.ok('cause' in decodeHello(frame.subarray(0, length)), `${length} bytes`)
@@ -30,7 +30,7 @@ t.test('a truncated hello is rejected, and additional fields are ignored', async
   t.strictSame(decodeHello(Buffer.concat([frame, Buffer.from('\x02x')])), hello)
 })
 
-t.test("the compress option is encoded in the serial's top bits, so the name stays the last field", async (t) => {
+t.test("the compress option is encoded in the serial number's top bits", async (t) => {
   for (const [compress, word] of [
     [false, 0x3eed_beef],
     [undefined, 0xbeed_beef],
@@ -43,7 +43,7 @@ t.test("the compress option is encoded in the serial's top bits, so the name sta
   }
 })
 
-t.test("an earlier release's serial doesn't enable compression", async (t) => {
+t.test("a serial number sent by an earlier release doesn't enable compression", async (t) => {
   const frame = Buffer.from(frameOf(encodeHello(hello)))
   for (const serial of [1, 2 ** 30, 2 ** 31 - 1]) {
     frame.writeUInt32BE(serial, 9)
@@ -51,19 +51,19 @@ t.test("an earlier release's serial doesn't enable compression", async (t) => {
   }
 })
 
-t.test('a byte after the name overrides the compress option, and an unknown value disables it', async (t) => {
+t.test('an optional byte after the name overrides the compression bits, and unknown values mean off', async (t) => {
   for (const [byte, compress] of [false, undefined, true, false].entries()) {
     t.strictSame(decodeHello(Uint8Array.of(...frameOf(encodeHello(hello)), byte)), { ...hello, compress })
   }
 })
 
-t.test('a different protocol version is rejected with both version numbers', async (t) => {
+t.test('a different protocol version is rejected with a reason that gives both version numbers', async (t) => {
   const frame = Buffer.from(frameOf(encodeHello(hello)))
   frame[0] = 2
   t.strictSame(decodeHello(frame), { cause: 'cluster', reason: 'protocol version 2, not 1' })
 })
 
-t.test('a name that is not a canonical, connectable address is rejected', async (t) => {
+t.test('a hello message is rejected if its peer name is not a canonical, connectable address', async (t) => {
   for (const name of ['', ':9000', 'localhost', '127.0.0.1:0', 'LOCALHOST:1', '[0::1]:1', 'a:1\0']) {
     t.match(
       decodeHello(frameOf(encodeHello({ ...hello, name }))),

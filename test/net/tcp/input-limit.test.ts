@@ -37,7 +37,7 @@ t.test('connections share one time budget per event loop iteration, but each is 
   t.same(sockets.map(readUntilPaused), [5, 1])
 })
 
-t.test('the time budget grows while other work makes event loop iterations long', async (t) => {
+t.test('the time budget for input grows while other work makes event loop iterations slow', async (t) => {
   const { time, readUntilPaused } = limited()
   const socket = new FakeSocket()
   readUntilPaused(socket)
@@ -57,7 +57,7 @@ t.test('a read that exceeds the time budget returns its unprocessed bytes to the
   t.same([handled.length, Buffer.concat([...handled, ...socket.returned]).equals(bytes)], [2, true])
 })
 
-t.test('after a read far over the time budget, timers run before the socket resumes', async (t) => {
+t.test('a socket stays paused for an extra event loop iteration after a read far exceeds the budget', async (t) => {
   let now = 0
   const socket = new FakeSocket()
   new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 25), 0))
@@ -67,7 +67,7 @@ t.test('after a read far over the time budget, timers run before the socket resu
   t.notOk(socket.isPaused, 'at the end of the next')
 })
 
-t.test('a compressed read pauses after each piece, and its listeners count toward the time budget', async (t) => {
+t.test('compressed input is processed in small pieces, and promise callbacks count toward the budget', async (t) => {
   let now = 0
   const [limit, socket] = [new InputLimit(5, () => now), new FakeSocket()]
   function expand(piece: Buffer): number {
@@ -90,7 +90,7 @@ t.test('a compressed read pauses after each piece, and its listeners count towar
   t.notOk(socket.isPaused)
 })
 
-t.test('uncompressed input on a compressed connection gets a full piece even when over budget', async (t) => {
+t.test('at least 16 KiB of uncompressed input is processed per read, even on a compressed connection', async (t) => {
   let now = 0
   const socket = new FakeSocket()
   new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 10), 0), 8)
@@ -131,7 +131,7 @@ for (const [name, options] of Object.entries({
   TCP: () => ({}),
   TLS: () => ({ security: new Keyring(['a key that nobody knows'], 'test') }),
 })) {
-  t.test(`a flood over ${name} is spread across many event loop iterations`, async (t) => {
+  t.test(`a burst of frames over ${name} is processed across many event loop iterations`, async (t) => {
     t.ok((await flood(t, options)) <= 200)
   })
 }

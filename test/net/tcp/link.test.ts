@@ -3,7 +3,7 @@ import { defaultLimits } from '../../../lib/net/limits.js'
 import { PeerLink } from '../../../lib/net/tcp/link.js'
 import { emptyTraffic } from '../../../lib/net/transport.js'
 
-t.test('a link reports draining exactly once if its backlog had reached the high-water mark', async (t) => {
+t.test('hasDrained() returns true once, and only if the backlog had reached the high-water mark', async (t) => {
   const { highWaterBytes } = defaultLimits
   for (let bytes = highWaterBytes - 10; bytes < highWaterBytes + 2; bytes++) {
     const link = new PeerLink('10.0.0.1:9000', defaultLimits, emptyTraffic())

@@ -24,7 +24,7 @@ t.test('waits for more bytes while the protocol is ambiguous, but never needs mo
   for (let first = 0; first < 256; first++) t.not(sniffProtocol(new Uint8Array(8).fill(first)), undefined)
 })
 
-t.test('on a shared port, everything that is not from a peer goes to the server', async (t) => {
+t.test('on a shared port, every connection that is not from a peer is classified as a client connection', async (t) => {
   const verdicts = [true, false, undefined]
   for (const verdict of verdicts) {
     const sniffed = (bytes: Uint8Array) => sniffSharedPort(bytes, () => verdict)

@@ -66,7 +66,7 @@ t.test('parses messages that arrive byte by byte or several in one write', async
   await until(() => acknowledged().reduce((sum, count) => sum + count, 0) === 4)
 })
 
-long('a stalled agent delays others only briefly, and is told how many messages it missed', async (t) => {
+long("a stalled agent doesn't block other agents, and is later told how many messages it missed", async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const stalled = await new RawConnection(t, server, 'A').hello('A')

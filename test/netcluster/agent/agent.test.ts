@@ -8,7 +8,7 @@ import { encodeHandshake, frameKinds } from '../../../lib/netcluster/packet.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
 
-t.test("agents on a channel receive each other's messages once, and their own without the server", async (t) => {
+t.test('a message reaches each agent on its channel once, and its sender receives it synchronously', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('log', { text: 'TESTE' })
@@ -20,7 +20,7 @@ t.test("agents on a channel receive each other's messages once, and their own wi
   t.strictSame(await one.before('back'), ['A:log', 'A:end'], 'its own message does not return from the server')
 })
 
-t.test('patterns must match the entire event name', async (t) => {
+t.test("a listener's pattern must match the entire event name", async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const heard: string[] = []
@@ -106,7 +106,7 @@ t.test('connect() calls back once it is connected, or with an error', async (t) 
   await other.disconnect()
 })
 
-t.test('buffers messages while connecting, and rejects them after disconnect()', async (t) => {
+t.test('emit() buffers messages while the agent is connecting, and throws after disconnect()', async (t) => {
   const server = await serve(t, { A: {} })
   const two = await on(t, server, 'A')
   const agent = new NCAgent({ socketdir: server.socketdir })
@@ -138,7 +138,7 @@ t.test('disconnect() cancels a pending connect()', async (t) => {
   t.match(undelivered, [{ event: 'never', data: 1 }])
 })
 
-t.test('rejects an invalid message without calling any listener', async (t) => {
+t.test('emit() throws for an invalid message without calling any listener', async (t) => {
   const server = await serve(t, { A: {} })
   const one = await on(t, server, 'A', { maxBufferBytes: 100_000 })
   t.throws(() => one.agent.emit(''), { code: 'ERR_KEY' })
@@ -152,7 +152,7 @@ t.test('rejects an invalid message without calling any listener', async (t) => {
   t.throws(() => new NCAgent({ sokcetdir: '/tmp' } as never), { code: 'ERR_OPTION', message: /option sokcetdir/ })
 })
 
-t.test('emit() returns false under backpressure, and drain fires when the backlog clears', async (t) => {
+t.test('emit() returns false under backpressure, and the drain event fires when the backlog clears', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   let waited = 0
@@ -180,7 +180,7 @@ t.test('reports an exception in a listener and keeps delivering messages', async
   t.strictSame(errors, ['of a listener'])
 })
 
-t.test('after a server restart, sends buffered messages once other agents have had time to reconnect', async (t) => {
+t.test('after a server restart, buffered messages are delayed so that other agents can reconnect', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: 'B' }, B: {} })
   const { config } = server
   const [{ agent }, listener] = [await on(t, server, 'A'), await on(t, server, 'B')]
@@ -212,7 +212,7 @@ t.test('a graceful server restart loses no messages, even from an agent that dis
   t.strictSame(await listener.before('end'), ['A:taken', 'A:in the socket'])
 })
 
-t.test('losing the connection with a full buffer emits drain, and warns about undelivered messages', async (t) => {
+t.test('if the connection is lost with a full buffer, the agent emits a drain event and a warning', async (t) => {
   const socketdir = await socketFolder(t)
   const dying = createServer((socket) =>
     socket.once('data', () => {
@@ -231,7 +231,7 @@ t.test('losing the connection with a full buffer emits drain, and warns about un
   t.match(warnings, [/^1 messages on channel A may not have arrived; listen for the undelivered event/])
 })
 
-t.test('warns about a failed connection only if the callback has no error parameter', async (t) => {
+t.test('connect() logs a warning on failure only if its callback has no error parameter', async (t) => {
   const agent = new NCAgent({ socketdir: (await serve(t, { A: {} })).socketdir })
   t.strictSame(await captureWarnings(() => agent.connect('B', (error) => error)), [])
   t.match(await captureWarnings(() => agent.connect('B', () => undefined)), [

@@ -21,7 +21,7 @@ t.test('calls listeners in registration order', async (t) => {
   t.strictSame(calls, ['all log', 'log log', 'all other'])
 })
 
-t.test('calls a once listener only once, even if it triggers the same event', async (t) => {
+t.test('calls a listener added with the once option only once, even if it triggers the same event', async (t) => {
   const listeners = new PatternListeners()
   let calls = 0
   listeners.add(
@@ -81,7 +81,7 @@ t.test('rejects invalid patterns and listeners', async (t) => {
   t.throws(() => new PatternListeners().add('log', 7 as never), { code: 'ERR_OPTION', message })
 })
 
-t.test('still matches when there are more event names than fit in the cache', async (t) => {
+t.test('patterns still match when there are more event names than the match cache can hold', async (t) => {
   const listeners = new PatternListeners()
   let calls = 0
   listeners.add('e[0-9]+', () => calls++)
@@ -89,7 +89,7 @@ t.test('still matches when there are more event names than fit in the cache', as
   t.equal(calls, 5_000)
 })
 
-t.test('a RegExp matches like test() without keeping state, and an equal RegExp removes it', async (t) => {
+t.test('a RegExp pattern matches like a stateless test(), and can be removed with an equal RegExp', async (t) => {
   const listeners = new PatternListeners()
   const heard: string[] = []
   const listener = ({ event }: { event: string }): unknown => heard.push(event)

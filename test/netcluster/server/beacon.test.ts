@@ -4,11 +4,11 @@ import { BeaconCodec } from '../../../lib/netcluster/server/beacon.js'
 const beacon = { cluster: 'blue', port: 9_000, session: 'one' }
 const key = 'a key of some length'
 
-t.test('encodes and decodes a beacon without a key', async (t) => {
+t.test('encodes and decodes a discovery beacon when no network key is set', async (t) => {
   t.strictSame(new BeaconCodec(undefined).decode(new BeaconCodec(undefined).encode(beacon)), beacon)
 })
 
-t.test('encrypts with the first key, and decrypts with any key', async (t) => {
+t.test('encrypts a beacon with the first network key, and decrypts it with any of the keys', async (t) => {
   const encrypted = new BeaconCodec([key, 'another']).encode(beacon)
   t.strictSame(new BeaconCodec(['another', key]).decode(encrypted), beacon)
   t.strictSame(new BeaconCodec(key).decode(encrypted), beacon)

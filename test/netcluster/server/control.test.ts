@@ -11,7 +11,7 @@ function ask({ agent }: TestAgent, request: string, data?: unknown): Promise<unk
   })
 }
 
-t.test('showconfig returns the active configuration without the network key', async (t) => {
+t.test('the showconfig request returns the active configuration with the network key redacted', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' } })
   const control = await on(t, server, 'control')
   t.strictSame(await ask(control, 'showconfig', ''), server.config)
@@ -19,7 +19,7 @@ t.test('showconfig returns the active configuration without the network key', as
   t.match(await ask(control, 'showconfig'), { network: '(secret)' })
 })
 
-t.test('showchannel and showclient return the connected agents and their state', async (t) => {
+t.test('the showchannel and showclient requests return the connected agents and their state', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
@@ -57,7 +57,7 @@ t.test('responds to invalid requests with an error', async (t) => {
   t.match(await ask(control, 'showconfig'), { channels: { A: {} } }, 'later requests are served')
 })
 
-t.test('reloadconfig applies a new configuration', async (t) => {
+t.test('the reloadconfig request applies a new configuration', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const config = { ...server.config, channels: { control: {}, B: {} } }

@@ -7,7 +7,7 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const options = { skip: isWindows && 'Windows has no tally' }
 
-t.test("the last count written can be read exactly once, even if the writer wasn't closed", options, async (t) => {
+t.test("readAndDelete() returns the last count only once, even if the writer wasn't closed", options, async (t) => {
   const folder = await socketFolder(t)
   const written = new MessageCountFile(folder, 'a')
   t.teardown(() => written.close({ isNeeded: true }))
@@ -24,7 +24,7 @@ t.test("warns once if the directory isn't writable", options, async (t) => {
   t.match(warnings, { length: 1, 0: /cannot write to socketdir/ })
 })
 
-t.test('shutdown leaves no tally file for an agent that received all its messages', options, async (t) => {
+t.test('a server shutdown leaves no count file for an agent that received all its messages', options, async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('large', Buffer.alloc(4 << 20))

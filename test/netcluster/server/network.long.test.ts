@@ -7,7 +7,7 @@ import { socketFolder } from '../fixtures/channels.js'
 const hasNamespaces = spawnSync('unshare', ['--net', 'ip', 'link', 'add', 'a', 'type', 'veth']).status === 0
 const skip = !hasNamespaces && 'needs network namespaces'
 
-t.test('a server that starts without a network address switches to one once it is assigned', { skip }, async (t) => {
+t.test('a server that starts on loopback switches to a network address once there is one', { skip }, async (t) => {
   const config = { socketdir: await socketFolder(t), connecttonet: true, channels: { control: {} } }
   const file = await scriptFile(
     t,

@@ -122,7 +122,7 @@ t.test("agents don't receive messages sent before their server started", async (
   t.strictSame(await second.before('new'), [])
 })
 
-t.test("start() waits for the seed's server, so that no later message is missed", async (t) => {
+t.test('start() waits until the seed server is connected, so that no later message is missed', async (t) => {
   const one = await inNetwork(t)
   const A = await on(t, one, 'A')
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
@@ -248,7 +248,7 @@ t.test('a server reports how many messages it missed, rather than how many batch
   t.strictSame(reports, [`missed 1000 messages from the server ${one.address}`])
 })
 
-t.test("an overloaded server retries its welcome, and reports the messages it couldn't send", async (t) => {
+t.test("an overloaded server retries its welcome event, and reports the messages that it couldn't send", async (t) => {
   const one = await inNetwork(t)
   const reports: string[] = []
   one.on('error', ({ message }) => reports.push(message))

@@ -55,7 +55,7 @@ async function fence(sender: Program, receivers: readonly Program[], first: numb
 const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54', dumpnet: false }
 
 const seed = Number(process.env['SEED'] ?? 1)
-void t.test(`every message arrives or is reported while processes stop, crash and stall (seed ${seed})`, async (t) => {
+void t.test(`every message arrives or is reported as lost despite crashes and stalls (seed ${seed})`, async (t) => {
   const [start] = await starter(t)
   const random = seededRandom(seed)
   const faults = ['server SIGTERM', 'server SIGKILL', 'sender SIGTERM', 'sender SIGKILL']
@@ -120,28 +120,25 @@ void t.test(`every message arrives or is reported while processes stop, crash an
 })
 
 for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-  void t.test(
-    `a receiver that stalls while the server gets a ${signal} is told how many messages it missed`,
-    async (t) => {
-      const [start, socketdir] = await starter(t)
-      const server = await start('server')
-      const [sender, witness, busy] = await Promise.all([start('A'), start('B'), start('C')])
-      busy.child.kill('SIGSTOP')
-      sender.order('emit', 0, 2_000, 10_000)
-      await sender.logs('emitted')
-      const count = 2_000 + (await fence(sender, [witness], 2_000))
-      server.child.kill(signal)
-      await server.ended
-      busy.child.kill('SIGCONT')
-      await busy.logs('missed')
-      const heard = numbers(busy, 'heard')
-      t.ok(heard.length > 0, 'the messages in its socket arrive')
-      t.strictSame([heard, missedBy(busy)], [range(0, heard.length), count - heard.length])
-      if (signal === 'SIGKILL') return
-      t.match(server.stdout, /error up to \d+ messages were lost: the agent of process \d+ on channel C did not read/)
-      t.strictSame(await readdir(socketdir), [])
-    },
-  )
+  void t.test(`an agent that is stalled when the server gets a ${signal} learns how much it missed`, async (t) => {
+    const [start, socketdir] = await starter(t)
+    const server = await start('server')
+    const [sender, witness, busy] = await Promise.all([start('A'), start('B'), start('C')])
+    busy.child.kill('SIGSTOP')
+    sender.order('emit', 0, 2_000, 10_000)
+    await sender.logs('emitted')
+    const count = 2_000 + (await fence(sender, [witness], 2_000))
+    server.child.kill(signal)
+    await server.ended
+    busy.child.kill('SIGCONT')
+    await busy.logs('missed')
+    const heard = numbers(busy, 'heard')
+    t.ok(heard.length > 0, 'the messages in its socket arrive')
+    t.strictSame([heard, missedBy(busy)], [range(0, heard.length), count - heard.length])
+    if (signal === 'SIGKILL') return
+    t.match(server.stdout, /error up to \d+ messages were lost: the agent of process \d+ on channel C did not read/)
+    t.strictSame(await readdir(socketdir), [])
+  })
 }
 
 for (const { version, commit } of mixedClusterReleases) {

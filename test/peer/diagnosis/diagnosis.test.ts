@@ -83,7 +83,7 @@ function member(
   return { log, transport, peer: world.peer(port, seeds, { logger: log, transport, ...options }).start() }
 }
 
-t.test('startup, packet loss, a rolling deploy and shutdown log only that the cluster was founded', async (t) => {
+t.test('startup, 5% packet loss, a rolling deploy and shutdown log no warnings', async (t) => {
   const { log, sim, peer } = await simulated(6, {}, 0.05)
   await sim.run(30_000)
   for (let i = 0; i < 6; i++) {
@@ -120,7 +120,7 @@ t.test('a peer reports unresponsive seeds until one of them responds', async (t)
   await world.stop()
 })
 
-t.test('an unresponsive seed is reported as configured, and DNS is blamed only if a lookup failed', async (t) => {
+t.test('the warning names a seed as it was configured, and mentions DNS only if the lookup failed', async (t) => {
   const world = new World()
   const local = member(world, 9_001, ['localhost:9000'])
   const named = member(world, 9_002, ['app.internal:9000', 'typo.internal:9000'])
@@ -140,7 +140,7 @@ t.test('a simulated peer emits no process warning about its seeds', async (t) =>
   await world.stop()
 })
 
-t.test('a peer that is its own only seed logs no warnings, even when it stops after a write', async (t) => {
+t.test('a peer whose only seed is itself logs no warnings, even when it stops after a write', async (t) => {
   for (const seeds of [[':9000'], () => [':9000'], () => ['self.internal:9000']]) {
     const world = new World()
     const { log, peer } = member(world, 9_000, seeds)
@@ -166,7 +166,7 @@ t.test('a failing seed function is reported, unless the peer is shutting down', 
   await world.stop()
 })
 
-t.test('a peer warns if its seed function uses queue.peers() and the peer is not listed there', async (t) => {
+t.test('a peer warns if its seed function uses queue.peers() but the result lacks its own address', async (t) => {
   for (const listed of [[], ['127.0.0.1:9000']]) {
     const world = new World()
     const queue = new Queue('postgres:', { directory: { peers: async () => listed } } as never)
@@ -178,7 +178,7 @@ t.test('a peer warns if its seed function uses queue.peers() and the peer is not
   }
 })
 
-t.test('a peer warns if the queue lists another live process with its name, but not a killed one', async (t) => {
+t.test('a peer warns if queue.peers() keeps listing it twice, but not if the duplicate expires', async (t) => {
   for (const [listedMs, warnings] of [
     [10_000, 0],
     [Infinity, 1],
@@ -197,7 +197,7 @@ t.test('a peer warns if the queue lists another live process with its name, but 
   }
 })
 
-t.test('a peer is not reported as unlisted if its queue hangs after the first response', async (t) => {
+t.test('a peer does not warn that it is missing from queue.peers() if the queue responds once and hangs', async (t) => {
   const world = new World()
   let calls = 0
   const peers = async () => (++calls === 1 ? [] : new Promise(() => undefined))
@@ -208,7 +208,7 @@ t.test('a peer is not reported as unlisted if its queue hangs after the first re
   await world.stop()
 })
 
-t.test('UDP is not blamed if the peer is also unresponsive over TCP', async (t) => {
+t.test('blocked UDP is not reported if the other peer is also unresponsive over TCP', async (t) => {
   const world = new World()
   const options = { phi: { acceptablePauseMS: 60_000 } }
   const [a, b] = [member(world, 9_000, [], options), member(world, 9_001, [':9000'], options)]
@@ -223,7 +223,7 @@ t.test('UDP is not blamed if the peer is also unresponsive over TCP', async (t) 
   await world.stop()
 })
 
-t.test('a peer reports that blocked TCP is holding up keys or map entries, until they arrive', async (t) => {
+t.test('a peer warns when blocked TCP delays keys or map entries, and the problem clears on arrival', async (t) => {
   for (const isShared of [false, true]) {
     const { log, sim, peer, kinds } = await simulated(2)
     sim.network.set({ streams: false })
@@ -238,7 +238,7 @@ t.test('a peer reports that blocked TCP is holding up keys or map entries, until
   }
 })
 
-t.test('a long transfer is not reported as long as it makes progress', async (t) => {
+t.test('a long transfer causes no warning as long as it makes progress', async (t) => {
   const world = new World()
   const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
   await world.run(2_000)
@@ -254,7 +254,7 @@ t.test('a long transfer is not reported as long as it makes progress', async (t)
   await world.stop()
 })
 
-t.test('the network is not blamed for missing state if the writer is paused', async (t) => {
+t.test("missing state causes no network warning if the writer's process is paused", async (t) => {
   const { log, sim, peer } = await simulated(2, { phi: { acceptablePauseMS: 60_000 } })
   sim.network.set({ streams: false })
   peer(0).set('large', new Uint8Array(5_000))
@@ -264,7 +264,7 @@ t.test('the network is not blamed for missing state if the writer is paused', as
   t.strictSame(log.warnings, [])
 })
 
-t.test('missed events are reported with their cause: a stall, maxEventBytes, or probable expiry', async (t) => {
+t.test('the warning about missed events gives the cause: a stall, maxEventBytes, or probable expiry', async (t) => {
   const linesOf = async (isPaused: boolean, count: number, durationMS: number): Promise<string[]> => {
     const { log, sim, peer } = await simulated(2, { maxEventBytes: 65_536 })
     if (isPaused) sim.pause(1, 10_000)
@@ -302,7 +302,7 @@ t.test('a peer reports blocked UDP, and other peers see the problem appear and c
   t.strictSame([kinds(0, 2), log.infos.length > 0], [[], true])
 })
 
-t.test('both peers report an unreachable address, and neither blames UDP', async (t) => {
+t.test("if a peer's address is unreachable, both peers report that instead of blocked UDP", async (t) => {
   const world = new World()
   const a = member(world, 9_000)
   const b = member(world, 9_001, [':9000'])
@@ -316,7 +316,7 @@ t.test('both peers report an unreachable address, and neither blames UDP', async
   await world.stop()
 })
 
-t.test('when a peer runs out of file descriptors, neither side blames the network key or address', async (t) => {
+t.test('running out of file descriptors is not misreported as a wrong network key or address', async (t) => {
   const world = new World()
   const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
   await world.run(2_000)
@@ -337,7 +337,7 @@ t.test('when a peer runs out of file descriptors, neither side blames the networ
   await world.stop()
 })
 
-t.test('an isolated peer that is out of file descriptors does not blame its seeds', async (t) => {
+t.test('an isolated peer that is out of file descriptors reports that instead of unresponsive seeds', async (t) => {
   const world = new World()
   const { log, transport } = member(world, 9_000, [':9001'])
   transport.shortage = 'ENFILE'
@@ -346,7 +346,7 @@ t.test('an isolated peer that is out of file descriptors does not blame its seed
   await world.stop()
 })
 
-t.test('a loopback address on another machine is reported, even though connecting to it succeeds', async (t) => {
+t.test('a peer that advertises a loopback address to another machine is told to set the address option', async (t) => {
   const world = new World()
   const a = member(world, 9_000, [], { address: '10.0.0.1', cluster: 'c' })
   const b = member(world, 9_000, ['10.0.0.1:9000'], { cluster: 'c' })
@@ -371,7 +371,7 @@ t.test('blocked UDP is still reported while datagrams arrive in only one directi
   await world.stop()
 })
 
-t.test('recurring rejections are reported as a problem, but isolated ones are not', async (t) => {
+t.test('a peer warns if it repeatedly rejects the same host, but not after just two rejections', async (t) => {
   const world = new World()
   const { log, transport } = member(world, 9_000)
   await world.run(10)
@@ -396,7 +396,7 @@ t.test('recurring rejections are reported as a problem, but isolated ones are no
   await world.stop()
 })
 
-t.test('a stall is reported as a stall, not as clock skew', async (t) => {
+t.test('datagrams delayed by a local stall cause a stall warning, not a clock skew rejection', async (t) => {
   const world = new World()
   const { log, transport, peer } = member(world, 9_000)
   const reasons: string[] = []
@@ -418,7 +418,7 @@ t.test('a stall is reported as a stall, not as clock skew', async (t) => {
   await world.stop()
 })
 
-t.test('a size limit is logged when it is near, when it is reached, and when usage drops again', async (t) => {
+t.test('a peer logs when its state nears a size limit, reaches the limit, and shrinks again', async (t) => {
   const world = new World()
   const { log, peer } = member(world, 9_000, [], { maxStateBytes: 100_000, maxSharedBytes: 100_000 })
   peer.set('a', new Uint8Array(85_000))
@@ -438,7 +438,7 @@ t.test('a size limit is logged when it is near, when it is reached, and when usa
   await world.stop()
 })
 
-t.test('a push handler that throws and calls that exceed maxPending are each reported once', async (t) => {
+t.test('a peer warns only once about a failing push handler, and only once about exceeding maxPending', async (t) => {
   const { log, sim, peer, kinds } = await simulated(2)
   const [worker, caller] = [new Dispatcher(peer(0)), new Dispatcher(peer(1), { maxPending: 2 })]
   worker.serve('mail', () => Promise.reject(new Error('no such address')))
@@ -466,7 +466,7 @@ t.test('a push handler that throws and calls that exceed maxPending are each rep
   }
 })
 
-t.test('an idle peer reports a queue that fails or hangs, and its recovery', async (t) => {
+t.test('an idle peer logs when its queue fails or hangs, and when the queue recovers', async (t) => {
   const world = new World()
   const { log, peer } = member(world, 9_000)
   const queue = await openQueue('memory:')

@@ -30,7 +30,7 @@ t.test('the seed warning appears after 10 s and gives the latest rejection reaso
   t.equal(check.warning()?.detail, 'seed:1 (not a peer)')
 })
 
-t.test('a peer that has found another peer does not warn when that peer fails', async (t) => {
+t.test('there is no seed warning if the peer has found another peer, even after that peer fails', async (t) => {
   const check = checkOf(['seed:1'])
   check.onPeerStart('seed:1')
   check.onPeerStop('seed:1', 'failed')
@@ -38,7 +38,7 @@ t.test('a peer that has found another peer does not warn when that peer fails', 
   t.equal(check.warning(), undefined)
 })
 
-t.test('the warning lists 16 addresses and counts the rest', async (t) => {
+t.test('the seed warning lists the first 16 addresses and gives the number of remaining ones', async (t) => {
   const check = checkOf(Array.from({ length: 18 }, (_, i) => `seed:${i + 1}`))
   check.check(10_000)
   t.match(check.warning()?.detail, /, seed:16 \(no response\) and 2 more$/)
@@ -46,7 +46,7 @@ t.test('the warning lists 16 addresses and counts the rest', async (t) => {
 
 const obstacle = 'the seed seed:1 refuses this peer (no network key in common)'
 
-t.test('a rejected peer warns even if it is its own seed or has found another rejected peer', async (t) => {
+t.test('a peer warns when a seed rejects it, even if it is a seed itself or has found another peer', async (t) => {
   const [listed, paired] = [
     checkOf(['self:1', 'seed:1'], { notReadyReason: obstacle }),
     checkOf(['seed:1'], { notReadyReason: obstacle }),
@@ -73,7 +73,7 @@ t.test('a peer that starts with a stale seed list warns again when the current s
   t.match(check.warning(), { subject: 'rejected', detail: obstacle })
 })
 
-t.test('a seed that founded the cluster does not warn when a later seed rejects it', async (t) => {
+t.test('a founder that is in its own seed list does not warn when another seed rejects it later', async (t) => {
   const check = checkOf(['self:1', 'seed:1'], { notReadyReason: obstacle })
   check.onFounded(['seed:1'])
   check.check(10_000)

@@ -3,7 +3,7 @@ import { type HearHandler, Telepathine } from '../../../lib/index.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 
-t.test('hear() and hearOnce() pass the event name, which is still correct after an await', async (t) => {
+t.test('hear() and hearOnce() handlers receive the event name, which is still correct after an await', async (t) => {
   const world = new World()
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const names: string[] = []
@@ -17,7 +17,7 @@ t.test('hear() and hearOnce() pass the event name, which is still correct after 
   await world.stop()
 })
 
-t.test('a handler added by another handler receives the remaining keys of the same message', async (t) => {
+t.test('a know() handler added by an event handler receives the keys written just after that event', async (t) => {
   const [a, b] = [new Telepathine(0), new Telepathine(0)]
   t.teardown(() => Promise.all([a.stop(), b.stop()]))
   b.addPeer((await a.start().ready()).name)

@@ -24,7 +24,7 @@ t.test('event data is copied, because the encoder reuses its buffer', async (t) 
   t.strictSame(events.take(0)[0]?.data, Uint8Array.of(1))
 })
 
-t.test('an event that would exceed the buffer limit throws ERR_OVERLOAD', async (t) => {
+t.test('add() throws ERR_OVERLOAD if the event would exceed the buffer limit', async (t) => {
   const events = new EarlyEvents(300)
   events.add(...event('a', new Uint8Array(100), 10))
   t.throws(() => events.add(...event('b', new Uint8Array(101), 10)), { code: 'ERR_OVERLOAD' })

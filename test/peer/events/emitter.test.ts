@@ -36,7 +36,7 @@ const hostile = [
   'a:*',
 ]
 
-t.test('a name with wildcards or reserved words triggers each matching pattern once, and no other', async (t) => {
+t.test('an event name that contains wildcards or reserved words is matched as a literal name', async (t) => {
   for (const name of hostile) {
     const emitter = new Speaker()
     const heard: string[] = []
@@ -193,7 +193,7 @@ t.test('every method that adds a listener accepts a reserved name and takes effe
   }
 })
 
-t.test('the emitter overrides every EventEmitter2 method that uses the listener store', async (t) => {
+t.test('the emitter overrides every EventEmitter2 method that accesses the stored listeners', async (t) => {
   const inherited = Object.keys(Object.getPrototypeOf(Emitter.prototype) as object)
   const useNoStore = 'delimiter event getMaxListeners listenTo listenersAny'
   t.strictSame(
@@ -202,7 +202,7 @@ t.test('the emitter overrides every EventEmitter2 method that uses the listener 
   )
 })
 
-t.test('removeAllListeners(name) keeps the listeners of names nested under it', async (t) => {
+t.test("removeAllListeners('set') keeps the listeners of nested names such as set:a", async (t) => {
   const emitter = new Speaker()
   emitter.on('set', () => t.fail('removed'))
   emitter.on('set:a', () => undefined)
@@ -212,7 +212,7 @@ t.test('removeAllListeners(name) keeps the listeners of names nested under it', 
   t.strictSame(emitter.eventNames(), ['set:a'])
 })
 
-t.test('off(pattern) removes one listener, even if a matching name has the same listener', async (t) => {
+t.test('off(pattern) removes the listener from the pattern itself, not from the names that it matches', async (t) => {
   for (const pattern of ['say:*', 'say:**', '*:*', '**']) {
     const emitter = new Speaker()
     const listener = (): void => undefined
@@ -241,7 +241,7 @@ t.test('a once() listener for a symbol is removed after its first call', async (
   t.equal(calls, 1)
 })
 
-t.test('off(pattern) removes the listener from matching names if the pattern does not have it', async (t) => {
+t.test("off(pattern) removes a listener from matching names if it wasn't added for the pattern itself", async (t) => {
   const emitter = new Speaker()
   const listener = (): void => undefined
   for (const name of ['peer:start', 'peer:stop', '**']) emitter.on(name, listener)
@@ -274,7 +274,7 @@ t.test('waitFor() supports filters, timeouts and cancellation, and removes its l
   t.notOk(emitter.hasListeners())
 })
 
-t.test('works with listenTo() and with once() and on() from node:events', async (t) => {
+t.test('the emitter works with listenTo(), and with once() and on() from node:events', async (t) => {
   const emitter = new Speaker()
   const source = new EventEmitter()
   emitter.listenTo(source as never, 'own')
@@ -285,7 +285,7 @@ t.test('works with listenTo() and with once() and on() from node:events', async 
   t.strictSame(emitter.eventNames(), [])
 })
 
-t.test('unhandled error events and invalid arguments throw, and too many listeners warn once', async (t) => {
+t.test('the emitter throws on unhandled errors and invalid arguments, and warns about listener leaks', async (t) => {
   const emitter = new Speaker()
   t.throws(() => emitter.emit('error', new Error('own')), /own/)
   await t.rejects(emitter.emitAsync('error', new Error('own')), /own/)
@@ -355,7 +355,7 @@ for (const options of [true, { async: true }, { nextTick: true }, { nextTick: tr
   })
 }
 
-t.test('a deferred listener returns its result to emitAsync() and can be removed with its handle', async (t) => {
+t.test("emitAsync() returns an async listener's result, and objectify returns a handle to remove it", async (t) => {
   const emitter = new Speaker()
   const handle = emitter.on('own', (n: number) => n + 1, { promisify: true, objectify: true }) as { off(): void }
   t.strictSame(await emitter.emitAsync('own', 1), [2])

@@ -59,34 +59,31 @@ const network = 'a key for this test'
 
 for (const options of [{}, { udp: false }, { network }, { network, udp: false }]) {
   for (const count of [1, 300]) {
-    t.test(
-      `${count} events and writes made just before process.exit() arrive, with ${JSON.stringify(options)}`,
-      async (t) => {
-        const peers = await servers(t, 3, options)
-        const heard = peers.map((peer) => {
-          const numbers: unknown[] = []
-          peer.hear('e', ({ n }: { n: number }) => numbers.push(n))
-          return numbers
-        })
-        const { stderr } = await runCommand(
-          t,
-          peers[0]!.name,
-          options,
-          `for (let n = 0; n < ${count}; n++) {
+    t.test(`${count} events and writes just before process.exit() arrive (${JSON.stringify(options)})`, async (t) => {
+      const peers = await servers(t, 3, options)
+      const heard = peers.map((peer) => {
+        const numbers: unknown[] = []
+        peer.hear('e', ({ n }: { n: number }) => numbers.push(n))
+        return numbers
+      })
+      const { stderr } = await runCommand(
+        t,
+        peers[0]!.name,
+        options,
+        `for (let n = 0; n < ${count}; n++) {
           peer.say('e', { n, text: 'x'.repeat(500) })
           peer.map('m').set('key ' + n, n)
         }`,
-        )
-        if (count === 1) t.ok(options.udp === false ? isQuiet(stderr) : stderr === '', stderr)
-        await until(() => peers.every((peer, i) => peer.map('m').size === count && heard[i]!.length === count))
-        const expected = Array.from({ length: count }, (_, n) => n)
-        t.strictSame(heard, [expected, expected, expected])
-      },
-    )
+      )
+      if (count === 1) t.ok(options.udp === false ? isQuiet(stderr) : stderr === '', stderr)
+      await until(() => peers.every((peer, i) => peer.map('m').size === count && heard[i]!.length === count))
+      const expected = Array.from({ length: count }, (_, n) => n)
+      t.strictSame(heard, [expected, expected, expected])
+    })
   }
 }
 
-t.test('writes made before joining arrive if the process exits immediately after joined()', async (t) => {
+t.test('writes made before joining are delivered if the process exits immediately after joined()', async (t) => {
   const [server] = await servers(t, 1, {})
   let count = 0
   server!.on('set', () => count++)
@@ -187,33 +184,26 @@ const settle = `peer.set('first', Buffer.alloc(5_000))
   while (peer.livePeers().some((name) => getPeerPort(peer).backlog(name) > 0)) await new Promise(setImmediate)`
 
 for (const options of [{}, { network }]) {
-  t.test(
-    `process.exit() waits for one reader but not for a paused peer, with ${JSON.stringify(options)}`,
-    onLinux,
-    async (t) => {
-      const [server] = await servers(t, 1, options)
-      const paused = await runSibling(t, [server!.name], options, `peer.hear('e', () => console.log('heard'))`)
-      // Stretch the exit hook's one-second timeout to 30 real seconds, so that it doesn't expire on a busy machine.
-      const code = `${settle}
+  t.test(`process.exit() waits for one peer, not for a paused one (${JSON.stringify(options)})`, onLinux, async (t) => {
+    const [server] = await servers(t, 1, options)
+    const paused = await runSibling(t, [server!.name], options, `peer.hear('e', () => console.log('heard'))`)
+    // Stretch the exit hook's one-second timeout to 30 real seconds, so that it doesn't expire on a busy machine.
+    const code = `${settle}
       process.kill(${paused.child.pid}, 'SIGSTOP')
       process.uptime = () => performance.now() / 30_000
       peer.say('e', Buffer.alloc(20_000))`
-      t.equal((await runCommand(t, server!.name, options, code)).stderr, '')
-      paused.child.kill('SIGCONT')
-      await until(() => paused.lines.includes('heard'))
-    },
-  )
+    t.equal((await runCommand(t, server!.name, options, code)).stderr, '')
+    paused.child.kill('SIGCONT')
+    await until(() => paused.lines.includes('heard'))
+  })
 
-  t.test(
-    `a burst reaches a paused peer even if the other reader dies, with ${JSON.stringify(options)}`,
-    onLinux,
-    async (t) => {
-      const printsLast = `peer.on('set', (_, key) => key === 'key 9' && console.log('complete'))`
-      const reader = await runSibling(t, [], options, printsLast)
-      const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
-      const stranger = await runSibling(t, [], options, printsLast)
-      // Freeze the exit hook's clock, and print a line each time it is read.
-      const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
+  t.test(`a paused peer gets the last writes even if another dies (${JSON.stringify(options)})`, onLinux, async (t) => {
+    const printsLast = `peer.on('set', (_, key) => key === 'key 9' && console.log('complete'))`
+    const reader = await runSibling(t, [], options, printsLast)
+    const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
+    const stranger = await runSibling(t, [], options, printsLast)
+    // Freeze the exit hook's clock, and print a line each time it is read.
+    const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
       await second.start().joined()
       ${settle}
       while (getPeerPort(second).backlog('${stranger.lines[0]}') > 0) await new Promise(setImmediate)
@@ -221,29 +211,25 @@ for (const options of [{}, { network }]) {
       process.uptime = () => (console.log('waits'), 0)
       ${burst(300_000)}
       second.set('key 9', Buffer.alloc(20_000))`
-      const command = await startCommand(t, reader.lines[0]!, options, code)
-      // The script runs two peers. While the exit hook waits to deliver the first peer's writes, it must also deliver
-      // those of the second.
-      await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
-      const looks = command.lines.length
-      await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
-      if (!t.equal(command.child.exitCode, null, 'the exit still waits')) return
-      reader.child.kill('SIGKILL')
-      await reader.ended
-      paused.child.kill('SIGCONT')
-      await until(() => paused.lines.includes('complete'))
-      t.strictSame([await command.ended, command.stderr], [7, ''])
-    },
-  )
+    const command = await startCommand(t, reader.lines[0]!, options, code)
+    // The script runs two peers. While the exit hook waits to deliver the first peer's writes, it must also deliver
+    // those of the second.
+    await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
+    const looks = command.lines.length
+    await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
+    if (!t.equal(command.child.exitCode, null, 'the exit still waits')) return
+    reader.child.kill('SIGKILL')
+    await reader.ended
+    paused.child.kill('SIGCONT')
+    await until(() => paused.lines.includes('complete'))
+    t.strictSame([await command.ended, command.stderr], [7, ''])
+  })
 
-  t.test(
-    `process.exit() stops waiting silently if the only other peer dies, with ${JSON.stringify(options)}`,
-    onLinux,
-    async (t) => {
-      const { lines, child } = await runSibling(t, [], options, '')
-      // Kill the other peer the first time that the exit hook calls `process.uptime()`, which is after it has written
-      // all its data.
-      const code = `${settle}
+  t.test(`process.exit() stops waiting if the last peer dies (${JSON.stringify(options)})`, onLinux, async (t) => {
+    const { lines, child } = await runSibling(t, [], options, '')
+    // Kill the other peer the first time that the exit hook calls `process.uptime()`, which is after it has written
+    // all its data.
+    const code = `${settle}
       process.kill(${child.pid}, 'SIGSTOP')
       process.uptime = () => {
         process.kill(${child.pid}, 'SIGKILL')
@@ -251,9 +237,8 @@ for (const options of [{}, { network }]) {
       }
       ${burst(20_000)}
       process.exit(7)`
-      t.equal((await runCommand(t, lines[0]!, options, code)).stderr, '')
-    },
-  )
+    t.equal((await runCommand(t, lines[0]!, options, code)).stderr, '')
+  })
 }
 
 t.test('process.exit() stops waiting for a paused peer even under fake timers', onLinux, async (t) => {

@@ -31,14 +31,14 @@ t.test('items arrive in order, whether they are pushed before or after next() is
   )
 })
 
-t.test('a slow reader loses the oldest items, which are counted in missed', async (t) => {
+t.test('a slow consumer loses the oldest items, and the missed property counts them', async (t) => {
   const { stream, push } = streamOf({ buffer: 2 })
   for (const item of [1, 2, 3, 4]) push(item)
   t.equal(stream.missed, 2)
   t.equal((await stream.next()).value, 3)
 })
 
-t.test('break, an abort signal and end() each close the stream exactly once', async (t) => {
+t.test('a break statement, an abort signal and end() each close the stream exactly once', async (t) => {
   const left = streamOf()
   left.push(1)
   for await (const item of left.stream) if (item === 1) break

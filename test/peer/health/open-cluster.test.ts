@@ -6,7 +6,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { warnIfClusterIsOpen } from '../../../lib/peer/health/open-cluster.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 
-t.test('a peer that is reachable from other machines warns once without a cluster name or key', async (t) => {
+t.test('a peer warns once if other machines can reach it and it has no cluster name or network key', async (t) => {
   const warnings: Error[] = []
   const keep = (warning: Error): void => void warnings.push(warning)
   process.on('warning', keep)

@@ -14,7 +14,7 @@ function watching(logger: Logger) {
   return { world, problems }
 }
 
-t.test('a problem is logged once when it starts and once when it is no longer reported', async (t) => {
+t.test('a recurring problem is logged once when it starts and once when it is resolved', async (t) => {
   const log = new Logged()
   const { world, problems } = watching(log)
   for (; world.now < 10_000; world.now += 1_000) {
@@ -39,7 +39,7 @@ t.test('untrusted text cannot inject lines, flood the log or crowd out other kin
   t.equal(shortErrorMessage(Object.create(null)), 'a value with no string representation')
 })
 
-t.test('a logger that throws causes a warning, and one without warn() and info() is rejected', async (t) => {
+t.test('a logger that throws causes a warning, and a logger without warn() and info() is rejected', async (t) => {
   const fail = (): never => {
     throw new Error('disk full')
   }

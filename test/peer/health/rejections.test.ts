@@ -2,7 +2,7 @@ import t from 'tap'
 import { Rejections } from '../../../lib/peer/health/rejections.js'
 import type { Rejection } from '../../../lib/peer/types.js'
 
-t.test('rejections are reported once per host, reason and interval, but all are counted', async (t) => {
+t.test('repeated rejections of one host for one reason are all counted, but reported once per interval', async (t) => {
   let now = 0
   const told: Rejection[] = []
   const rejections = new Rejections(

@@ -31,7 +31,7 @@ function refusals(seeds: readonly string[], seedAddresses = [...seeds]) {
 
 const foreign = 'of cluster "a", not "b"'
 
-t.test('an isolated peer that a seed rejects is not ready until a seed accepts it', async (t) => {
+t.test('an isolated peer is not ready while its seed rejects it, and becomes ready once it has joined', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   t.equal(refusing.notReadyReason, undefined)
   refusing.add('a:1', foreign, 'cluster')
@@ -48,7 +48,7 @@ t.test('ignores rejections from non-seeds and rejections caused by a connection 
   t.same(refusing.active, [])
 })
 
-t.test('two new peers that find each other stay unready while an old seed rejects them', async (t) => {
+t.test('two new peers that find each other are not ready while an incompatible seed rejects them', async (t) => {
   const { world, refusing } = refusals(['old:1', 'new:1'])
   world.joined = ['new:1']
   world.live = 1
@@ -57,25 +57,22 @@ t.test('two new peers that find each other stay unready while an old seed reject
 })
 
 for (const isFounder of [true, false]) {
-  t.test(
-    `rejections by new processes can't make a ${isFounder ? 'founder with company' : 'joined peer'} unready`,
-    async (t) => {
-      const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
-      Object.assign(gossip, { isComplete: true, isFounder })
-      world.live = Number(isFounder)
-      for (const seed of ['a:1', 'b:1', 'a:1']) refusing.add(seed, foreign, 'cluster')
-      t.equal(refusing.notReadyReason, undefined)
-      world.live = 0
-      t.equal(refusing.notReadyReason, undefined, 'even once the other members have left')
-      refusing.start()
-      gossip.isFounder = true
-      refusing.add('a:1', foreign, 'cluster')
-      t.match(refusing.notReadyReason, /a:1/, 'after a restart, it is a lone founder')
-    },
-  )
+  t.test(`a ${isFounder ? 'founder with company' : 'joined peer'} stays ready when new seeds reject it`, async (t) => {
+    const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
+    Object.assign(gossip, { isComplete: true, isFounder })
+    world.live = Number(isFounder)
+    for (const seed of ['a:1', 'b:1', 'a:1']) refusing.add(seed, foreign, 'cluster')
+    t.equal(refusing.notReadyReason, undefined)
+    world.live = 0
+    t.equal(refusing.notReadyReason, undefined, 'even once the other members have left')
+    refusing.start()
+    gossip.isFounder = true
+    refusing.add('a:1', foreign, 'cluster')
+    t.match(refusing.notReadyReason, /a:1/, 'after a restart, it is a lone founder')
+  })
 }
 
-t.test('an isolated member is unready if two former members reject it, as after a missed key rotation', async (t) => {
+t.test('an isolated peer is not ready if two former members reject it, as after a missed key rotation', async (t) => {
   const { world, refusing, gossip } = refusals(['a:1', '10.0.0.1:1', 'b:1'])
   gossip.isComplete = true
   world.dead = { 'a:1': 'a:1', '10.0.0.1:1': 'a:1', 'b:1': 'b:1' }
@@ -90,7 +87,7 @@ t.test('an isolated member is unready if two former members reject it, as after 
   t.equal(refusing.notReadyReason, undefined)
 })
 
-t.test('an isolated founder is not established until it has had a seed list for 30 s', async (t) => {
+t.test('a rejection makes an isolated founder unready unless it has known its seeds for at least 30 s', async (t) => {
   for (const [listedAt, isReady] of [
     [Infinity, false],
     [40_000, false],
@@ -117,7 +114,7 @@ t.test('after running for 30 s, an isolated peer stays ready if one seed rejects
   t.match(refusing.notReadyReason, /a:1/, 'a restart makes it a new peer')
 })
 
-t.test('a peer that was rejected early is established only after it has been ready for 30 s', async (t) => {
+t.test('a peer that was rejected at startup tolerates a rejection only after it has been ready for 30 s', async (t) => {
   const { world, refusing } = refusals(['a:1'])
   const obstacleAt = (now: number) => {
     world.now = now
@@ -128,7 +125,7 @@ t.test('a peer that was rejected early is established only after it has been rea
   t.equal(obstacleAt(207_000), undefined)
 })
 
-t.test('a host name and the addresses of one process are treated as one seed', async (t) => {
+t.test('rejections from a host name and from its IPv4 and IPv6 addresses are counted as one seed', async (t) => {
   const listed = ['10.0.0.1:1', '[fd00::1]:1']
   const { refusing } = refusals(['peers:1'], listed)
   refusing.add('peers:1', foreign, 'cluster')
@@ -144,7 +141,7 @@ t.test('a host name and the addresses of one process are treated as one seed', a
   t.match(refusing.notReadyReason, /^2 seeds reject/)
 })
 
-t.test('seeds that may be aliases of one process are counted once per port', async (t) => {
+t.test('seed addresses with the same port are counted once if they may belong to the same process', async (t) => {
   for (const [count, ...seeds] of [
     [1, 'localhost:1', '127.0.0.1:1', '[::1]:1'],
     [2, 'localhost:1', '127.0.0.1:2'],
@@ -188,7 +185,7 @@ async function refusedBy(t: Test, seed: string, options: TelepathineOptions): Pr
   return reason
 }
 
-t.test('/readyz and peer:rejected report why a seed rejects the peer', async (t) => {
+t.test('/readyz and the peer:rejected event report why a seed rejects the peer', async (t) => {
   t.match(await refused(t, { cluster: 'a' }, { cluster: 'b' }), /cluster "a", not "b"/)
   t.match(await refused(t, { network: key }, { network: otherKey }), /no network key in common/)
   t.match(await refused(t, { network: key }, {}), /^closed the connection before its hello/)
@@ -255,7 +252,7 @@ class ToldTransport extends MemoryTransport {
   }
 }
 
-t.test('a seed that starts right after a connection was refused is not reported', async (t) => {
+t.test('a seed is not reported as blocking TCP if it starts just after a connection to it was refused', async (t) => {
   const world = new World(3)
   const transport = new ToldTransport(world)
   const seed = world.peer(9_000)
@@ -293,7 +290,7 @@ for (const role of ['founder', 'joined peer']) {
   })
 }
 
-t.test('a peer with the wrong key is unready after its seed function has failed for a minute', async (t) => {
+t.test('a peer with the wrong key is not ready, even if its seed function failed for the first minute', async (t) => {
   const healthy = await served(t, { network: key })
   let skippedMs = 0
   const clock = { ...systemClock, now: () => systemClock.now() + skippedMs }

@@ -31,7 +31,7 @@ function startsOf(app: Pick<FastifyInstance, 'addHook' | 'server'>): string[] {
   return starts
 }
 
-t.test('Fastify runs onListen once, and close() ends open responses with forceCloseConnections', async (t) => {
+t.test('Fastify runs onListen only once across peer restarts, and forceCloseConnections still works', async (t) => {
   const app = fastify({ forceCloseConnections: true })
   const starts = startsOf(app)
   app.get('/', (_, reply) => void reply.raw.writeHead(200).write('data: 1\n\n'))
@@ -81,7 +81,7 @@ t.test('a plugin can start the peer, and routes can still be added afterwards', 
   await app.close()
 })
 
-t.test('a request during setup neither bypasses a later hook nor prevents adding it', async (t) => {
+t.test('a request before Fastify is ready gets a 503, and hooks can still be added afterwards', async (t) => {
   const app = fastify().get('/', () => 'private')
   const peer = await start(t, app.server)
   await captureWarnings(async () => t.equal((await ask(peer)).statusCode, 503))
@@ -146,7 +146,7 @@ t.test('Nest on Fastify responds with 503 and warns until Fastify is ready', asy
   t.notOk(server.listening)
 })
 
-t.test('warns about a server whose Fastify instance was created before telepathine was imported', async (t) => {
+t.test('the peer warns if the Fastify instance was created before telepathine was imported', async (t) => {
   const server = createServer()
   for (const listener of fastify().server.listeners('clientError')) server.on('clientError', listener as () => void)
   t.match(await captureWarnings(() => start(t, server)), [/created before telepathine was imported/])

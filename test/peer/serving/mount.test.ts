@@ -42,7 +42,7 @@ async function send(t: Test, { port }: Telepathine, bytes: string, until: RegExp
   return answer
 }
 
-t.test('the peer handles requests under its path, and the server handles all others', async (t) => {
+t.test("the peer handles requests under http.path, and the application's server handles all others", async (t) => {
   const peer = await mounted(t, createServer(echo))
   const headers = { authorization }
   t.match(await ask(peer, '/cluster/state/key', { method: 'PUT', json: 1, headers }), { status: 204 })
@@ -56,7 +56,7 @@ t.test('the peer handles requests under its path, and the server handles all oth
   t.match(await ask(peer, '/cluster/openapi.json', { headers }), { json: { servers: [{ url: '/cluster' }] } })
 })
 
-t.test('unauthenticated clients can only check readiness, unless private is false', async (t) => {
+t.test('unauthenticated clients can only check readiness, unless http.private is false', async (t) => {
   const peer = await mounted(t, createServer(echo), {})
   t.match(await ask(peer, '/cluster/readyz'), { status: 200 })
   for (const path of ['peers', 'state', 'metrics', 'plain', 'events']) {
@@ -68,7 +68,7 @@ t.test('unauthenticated clients can only check readiness, unless private is fals
   t.match(await ask(open, '/cluster/state/key', { method: 'PUT', json: 1 }), { status: 401 })
 })
 
-t.test('a keep-alive connection can reach both the peer and the server, and outlives the peer', async (t) => {
+t.test('one keep-alive connection serves both peer and application routes, and survives a peer restart', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   t.teardown(() => agent.destroy())
@@ -105,7 +105,7 @@ t.test('a second peer on the same server fails to start and does not affect the 
   t.match(await ask(first, '/'), { status: 200 })
 })
 
-t.test('WebSocket requests go to the peer under its path, and to the server elsewhere', async (t) => {
+t.test('WebSocket requests under http.path go to the peer, and all others go to the application', async (t) => {
   const server = createServer(echo)
   const sockets = new WebSocketServer({ server, path: '/socket' })
   sockets.on('connection', (socket) => socket.send('from the server'))
@@ -125,7 +125,7 @@ t.test('WebSocket requests go to the peer under its path, and to the server else
   t.match(await once(open('/nothing'), 'error'), [{ message: /400/ }], 'as the server answers')
 })
 
-t.test('requests that offer an upgrade to another protocol are served with their body', async (t) => {
+t.test('a request with an Upgrade: h2c header is served as a normal request, including its body', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const h2c = 'Host: localhost\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEA\r\n'
   const post = `${h2c}Content-Type: application/json\r\nContent-Length: 4\r\n`
@@ -135,7 +135,7 @@ t.test('requests that offer an upgrade to another protocol are served with their
   t.equal(peer.get('key'), true)
 })
 
-t.test('a request that offers an upgrade is served even if its body arrives later', async (t) => {
+t.test('a request with an Upgrade: h2c header is served even if its body arrives later', async (t) => {
   const server = createServer(echo)
   const peer = await mounted(t, server)
   const head = 'POST /x HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n'
@@ -147,7 +147,7 @@ t.test('a request that offers an upgrade is served even if its body arrives late
   t.match(await text(socket), /^HTTP\/1\.1 200 [^]*POST \/x true/)
 })
 
-t.test("the server's shouldUpgradeCallback applies only outside the peer's path", async (t) => {
+t.test("the server's shouldUpgradeCallback applies only to requests outside http.path", async (t) => {
   const server = createServer(echo).on('upgrade', (_, socket) => socket.end('upgraded'))
   const isAsked = 'shouldUpgradeCallback' in server
   const peer = await mounted(t, server)
@@ -169,7 +169,7 @@ t.test('a client that expects 100 Continue receives it exactly once', async (t) 
   t.match(await send(t, peer, put, / 204 /), /^HTTP\/1\.1 100 Continue\r\n\r\nHTTP\/1\.1 204 /)
 })
 
-t.test('HTTP/2 requests reach both the peer and the server', async (t) => {
+t.test("HTTP/2 requests reach both the peer's routes and the application's routes", async (t) => {
   const certificates = certificatesOf('one')
   const server = createSecureServer(certificates, (_, response) => response.end('from the server'))
   const { port } = await mounted(t, server)

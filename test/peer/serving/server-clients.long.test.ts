@@ -65,7 +65,7 @@ async function share(t: Test, server: Server) {
 
 const openOf = (clients: readonly Client[]): Client[] => clients.filter(({ socket }) => !socket.destroyed)
 
-t.test('silent connections count toward maxConnections and are served once they send a request', async (t) => {
+t.test('connections that have sent nothing count toward maxConnections, and can still send a request', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 2
   let drops = 0
@@ -85,7 +85,7 @@ t.test('silent connections count toward maxConnections and are served once they 
   }
 })
 
-t.test('a slow peer is not passed to the server, and releases its connection slot', async (t) => {
+t.test('a peer that is slow to identify itself frees its maxConnections slot and never reaches the app', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const { dial, greets, count, accepted } = await share(t, server)
@@ -96,7 +96,7 @@ t.test('a slow peer is not passed to the server, and releases its connection slo
   t.equal(accepted().length, 0)
 })
 
-t.test('maxConnections = 0 behaves as it does for a server with its own port', async (t) => {
+t.test("maxConnections = 0 has the same effect on a shared port as on the server's own port", async (t) => {
   const answersOf = async (client: Client): Promise<boolean> => {
     client.socket.write(request)
     await until(() => client.text !== '' || client.socket.destroyed)
@@ -115,7 +115,7 @@ t.test('maxConnections = 0 behaves as it does for a server with its own port', a
 })
 
 for (const method of ['closeAllConnections', 'close'] as const) {
-  t.test(`${method}() closes old and new silent connections, and those with a partial request line`, async (t) => {
+  t.test(`${method}() closes connections that have sent nothing or only part of a request line`, async (t) => {
     const server = createServer((_, response) => response.end('hello'))
     server.maxConnections = 2
     const { dial, count } = await share(t, server)
@@ -133,7 +133,7 @@ for (const method of ['closeAllConnections', 'close'] as const) {
   })
 }
 
-t.test('a peer can connect even if the server is full or closed', async (t) => {
+t.test('a peer can connect even if the HTTP server is closed or has reached maxConnections', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const { dial, greets } = await share(t, server)
@@ -145,7 +145,7 @@ t.test('a peer can connect even if the server is full or closed', async (t) => {
   t.ok(await greets(await dial()))
 })
 
-t.test("the server's timeout closes a silent connection, or emits timeout if there is a listener", async (t) => {
+t.test('server.timeout closes an idle new connection, or emits the timeout event if it has a listener', async (t) => {
   const server = createServer().setTimeout(300)
   const { dial } = await share(t, server)
   const first = await dial()
@@ -156,7 +156,7 @@ t.test("the server's timeout closes a silent connection, or emits timeout if the
   t.strictSame([first.text, second.text], ['', 'too slow'])
 })
 
-t.test('headersTimeout responds to a silent connection with status 408', async (t) => {
+t.test('a client that sends nothing receives a 408 response after headersTimeout', async (t) => {
   // The long interval keeps the server's own timeout check from running.
   const server = createServer({ headersTimeout: 300, connectionsCheckingInterval: 600_000 })
   const client = await (await share(t, server)).dial()
@@ -164,7 +164,7 @@ t.test('headersTimeout responds to a silent connection with status 408', async (
   t.match(client.text, /^HTTP\/1\.1 408 /)
 })
 
-t.test('handshakeTimeout closes a silent connection', async (t) => {
+t.test('a client that sends nothing is disconnected after handshakeTimeout', async (t) => {
   const server = createSecure({ ...certificatesOf('one'), handshakeTimeout: 300 })
   const failed = once(server, 'tlsClientError')
   const client = await (await share(t, server)).dial()
@@ -172,7 +172,7 @@ t.test('handshakeTimeout closes a silent connection', async (t) => {
   t.type((await failed)[0], Error)
 })
 
-t.test('blockList rejects clients, including silent ones, but not peers', async (t) => {
+t.test('blockList rejects HTTP clients, even those that send nothing, but not peers', async (t) => {
   const blockList = new BlockList()
   blockList.addAddress('127.0.0.1')
   const server = Object.assign(

@@ -33,7 +33,7 @@ async function serve(t: Test, listener: RequestListener) {
   return { peer, server, lines, request }
 }
 
-t.test('stop() waits for in-flight requests, and silently closes idle and upgraded connections', async (t) => {
+t.test('stop() waits for in-flight requests, and closes idle and upgraded connections without a warning', async (t) => {
   const [arrived, release] = [deferred(), deferred()]
   const large = Buffer.alloc(32 << 20)
   const { peer, server, lines, request } = await serve(t, ({ url }, response) => {
@@ -66,7 +66,7 @@ t.test('stop() waits for in-flight requests, and silently closes idle and upgrad
   t.strictSame([lines, server.listening], [[], false])
 })
 
-t.test('stop() aborts and counts the requests that outlast the grace period', async (t) => {
+t.test('stop() aborts requests that outlast the grace period, and logs how many were lost', async (t) => {
   let count = 0
   const { peer, lines, request } = await serve(t, () => count++)
   const outcomes = Promise.allSettled([request('/'), request('/'), request('/')])

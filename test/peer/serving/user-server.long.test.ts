@@ -180,7 +180,7 @@ t.test("Nest can share a peer's port", async (t) => {
   for (const app of apps) await (await app).close()
 })
 
-t.test('thousands of silent clients stay connected and do not disrupt the cluster', async (t) => {
+t.test('thousands of clients that send nothing stay connected and do not prevent a peer from joining', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   const [peer] = (await cluster(t, [server])) as [Telepathine]
   const visitors: Socket[] = []

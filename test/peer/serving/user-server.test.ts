@@ -110,7 +110,7 @@ t.test("an HTTP/2 server can share a peer's port", async (t) => {
   session.close()
 })
 
-t.test("the server reports the peer's port as its own until the peer stops", async (t) => {
+t.test("server.listening and server.address() reflect the peer's port until the peer stops", async (t) => {
   const server = createServer()
   const peer = new Telepathine(0, [], { server })
   t.teardown(() => peer.stop())
@@ -164,7 +164,7 @@ t.test('keep-alive connections survive a shutdown and restart of the peer', asyn
   t.equal(await ask(peer), 'hello')
 })
 
-t.test('close() waits for in-flight requests, closes idle connections and leaves the peer running', async (t) => {
+t.test('server.close() waits for in-flight requests and leaves the peer running', async (t) => {
   const answers: ServerResponse[] = []
   const server = createServer((_, response) => void answers.push(response))
   const peer = await pair(t, server)
@@ -230,7 +230,7 @@ t.test('a client can half-close its connection and still receive the response', 
   t.match(text, /complete/)
 })
 
-t.test('bad requests and failed handshakes emit server events and are not counted as rejections', async (t) => {
+t.test('bad HTTP requests and failed TLS handshakes are reported by the server, not as peer rejections', async (t) => {
   const plain = createServer()
   const peer = await pair(t, plain)
   const bad = connect(peer.port, '127.0.0.1').end('PROPFIND nothing')

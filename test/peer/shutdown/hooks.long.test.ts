@@ -42,7 +42,7 @@ async function withApp(t: Test, program: string) {
   }
 }
 
-t.test('an app finishes its task within the grace period and then exits', async (t) => {
+t.test('a worker app finishes its task within the grace period and then exits', async (t) => {
   const { peer, ask, notes, release, losses } = await withApp(
     t,
     `module.exports = () => (note(process.pid), block(), 'done')`,
@@ -73,7 +73,7 @@ const programs = {
   listener: `process.on('message', ({ id }) => (note(id), block(), process.send(id)))`,
 }
 for (const [kind, program] of Object.entries(programs)) {
-  t.test(`a CPU-bound ${kind} starts no task after the grace period, and can still clean up`, async (t) => {
+  t.test(`a worker app's CPU-bound ${kind} starts no task after the grace period, but can clean up`, async (t) => {
     const cleanUp = `process.on('SIGTERM', () => (note('clean'), process.exit()))`
     const { peer, work, ask, notes, release, losses } = await withApp(t, `${cleanUp}\n${program}`)
     // The large tasks fill the IPC channel, so their cancellations are queued behind them.
@@ -85,7 +85,7 @@ for (const [kind, program] of Object.entries(programs)) {
 }
 
 for (const timeoutMS of [1, 1_000]) {
-  t.test(`a blocked app has exited by the time stop() with a timeoutMS of ${timeoutMS} resolves`, async (t) => {
+  t.test(`a blocked worker app has exited by the time stop({ timeoutMS: ${timeoutMS} }) resolves`, async (t) => {
     const { peer, ask, notes } = await withApp(t, `module.exports = () => (note(process.pid), block())`)
     const answer = ask(1)
     await until(() => notes().length === 1)
@@ -95,7 +95,7 @@ for (const timeoutMS of [1, 1_000]) {
   })
 }
 
-t.test('stop() with a grace period replicates the last file change', async (t) => {
+t.test('stop() with a grace period replicates a file that was written just before the shutdown', async (t) => {
   const [from, to] = [await tempFolder(t), await tempFolder(t)]
   const sender = await served(t)
   const receiver = await served(t, {}, [sender.name])

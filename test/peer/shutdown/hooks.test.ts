@@ -42,7 +42,7 @@ function lossesOf(peer: Telepathine): Record<string, number> {
 
 const never = (): Promise<never> => new Promise(() => undefined)
 
-t.test('while the last peer shuts down, a running job can call, enqueue and use entities and actors', async (t) => {
+t.test('while the last peer shuts down, a running job can still use services, jobs, entities and actors', async (t) => {
   const { sim, peer, work, sleep, stop, lines } = await clusterOf(1)
   const accounts = new Entities(work, account)
   const run = async (): Promise<number> => {
@@ -77,7 +77,7 @@ t.test('while the last peer shuts down, a running job can call, enqueue and use 
   await t.rejects(work.request('double', 1), { message: /dispatcher was stopped/ })
 })
 
-t.test('a draining peer keeps serving; after the drain, leaders abort and new work goes elsewhere', async (t) => {
+t.test('a peer keeps serving during drainMS, then gives up leadership and lets others take new calls', async (t) => {
   const { sim, peer, work, other, sleep, lines } = await clusterOf(2)
   let isLeading = false
   work.lead('chief', async ({ signal }) => {
@@ -102,7 +102,7 @@ t.test('a draining peer keeps serving; after the drain, leaders abort and new wo
   t.strictSame([await slow, lines], ['done', []])
 })
 
-t.test('when the grace period expires, aborted work is reported and unstarted work is handed back', async (t) => {
+t.test('after the grace period, aborted tasks are reported, and waiting calls and jobs are returned', async (t) => {
   const { sim, peer, work, other, stop, lines } = await clusterOf(2)
   const stuck = defineEntity('stuck', { methods: { never } })
   t.equal(new Entities(work, stuck).stats.open, 0)
@@ -130,7 +130,7 @@ t.test('when the grace period expires, aborted work is reported and unstarted wo
   t.match(await other.work.queues(), [{ name: 'job', waiting: 5, running: 0 }])
 })
 
-t.test('the last host does not start a queued entity call after the grace period', async (t) => {
+t.test('the last entity host does not start a queued method call after the grace period expires', async (t) => {
   const { sim, peer, work, sleep, stop } = await clusterOf(1)
   let begun = 0
   const slow = new Entities(work, defineEntity('slow', { methods: { run: () => sleep(7_000 * ++begun) } }))
@@ -141,7 +141,7 @@ t.test('the last host does not start a queued entity call after the grace period
   t.strictSame([begun, lossesOf(peer)], [1, { calls: 1 }])
 })
 
-t.test('a loop of calls made outside any handler does not use up the grace period', async (t) => {
+t.test('shutdown does not wait the whole grace period for an endless loop of calls outside any handler', async (t) => {
   const { work, sleep, stop, lines } = await clusterOf(1)
   const accounts = new Entities(work, account)
   work.serve('slow', () => sleep(30))
@@ -162,7 +162,7 @@ t.test('a loop of calls made outside any handler does not use up the grace perio
   t.strictSame(lines, [])
 })
 
-t.test('a second stop() joins the first and can shorten its grace period', async (t) => {
+t.test('a second stop() waits for the same shutdown and can shorten its grace period', async (t) => {
   const { sim, peer, work, stop } = await clusterOf(1)
   work.serve('job', never, { durable: true })
   await work.enqueue('job')
@@ -237,7 +237,7 @@ const stopPairs: Record<string, [Stop, Stop]> = {
 }
 
 for (const [kind, build] of Object.entries(slowLayers)) {
-  t.test(`a second stop() does not abort the ${kind} that the first is waiting for`, async (t) => {
+  t.test(`a second stop() does not abort a running ${kind} that the first stop() is waiting for`, async (t) => {
     for (const [order, [first, second]] of Object.entries(stopPairs)) {
       const cluster = await clusterOf(2)
       const { sim, lines } = cluster
@@ -259,7 +259,7 @@ for (const [kind, build] of Object.entries(slowLayers)) {
   })
 }
 
-t.test('a dispatcher keeps its queue open for a job that another stopping dispatcher is awaiting', async (t) => {
+t.test('stopping one dispatcher does not close a shared queue while another is still finishing a job', async (t) => {
   const { sim, peer, queue, work, other, sleep, lines } = await clusterOf(2)
   const second = new Dispatcher(peer, { queue })
   second.serve('slow', () => sleep(2_000).then(() => 'done'), { durable: true })
@@ -270,7 +270,7 @@ t.test('a dispatcher keeps its queue open for a job that another stopping dispat
   t.strictSame([(await other.work.job(token))?.state, lines], ['done', []])
 })
 
-t.test("a dispatcher waits for a withdrawn service's calls, up to its grace period", async (t) => {
+t.test('work.stop() waits up to its grace period for the running calls of a withdrawn service', async (t) => {
   for (const [grace, expected] of [
     [10_000, 'done'],
     [500, 'failed'],
@@ -287,7 +287,7 @@ t.test("a dispatcher waits for a withdrawn service's calls, up to its grace peri
   }
 })
 
-t.test('a dispatcher does not wait for a withdrawn job once its peer has stopped', async (t) => {
+t.test("after the peer has stopped, work.stop() does not wait for a withdrawn service's running job", async (t) => {
   const { sim, peer, work, other, sleep } = await clusterOf(2)
   const withdraw = work.serve('slow', () => sleep(20_000), { durable: true })
   await other.work.enqueue('slow')
@@ -315,7 +315,7 @@ t.test('entities.stop() does not abort a method that the stopping dispatcher is 
   t.strictSame(await results, ['done', 'done'])
 })
 
-t.test('a handler can stop a layer that it created during the grace period', async (t) => {
+t.test("during the peer's grace period, a handler can stop a dispatcher or mapper that it created", async (t) => {
   const { sim, peer, work, other, sleep, stop } = await clusterOf(2)
   work.serve('brief', async () => {
     await using _work = new Dispatcher(peer)
@@ -329,7 +329,7 @@ t.test('a handler can stop a layer that it created during the grace period', asy
   t.equal(await answer, 'done')
 })
 
-t.test("the peer's grace option shortens its wait for a layer that is already stopping", async (t) => {
+t.test('peer.stop({ grace: 0 }) does not wait for a dispatcher that is stopping with a longer grace', async (t) => {
   const { sim, peer, work, other, stop } = await clusterOf(2)
   work.serve('stuck', never)
   await sim.run(500)
@@ -341,7 +341,7 @@ t.test("the peer's grace option shortens its wait for a layer that is already st
   t.ok((await stop({ grace: 0 })) < 1_000)
 })
 
-t.test('stop() finishes even if a handler awaits it, and a handler that only calls it can respond', async (t) => {
+t.test('a handler that calls stop() can still respond, and awaiting stop() there does not deadlock', async (t) => {
   const { sim, peer, work, other, stop } = await clusterOf(2)
   let hasEnded = false
   work.serve('await', () => peer.stop({ grace: 1_000 }).then(() => (hasEnded = true)))
@@ -353,7 +353,7 @@ t.test('stop() finishes even if a handler awaits it, and a handler that only cal
   await stop()
 })
 
-t.test('stop() with grace during startup stops the layers, and start() cuts a shutdown short', async (t) => {
+t.test('start() interrupts a graceful shutdown, and a graceful stop() during startup stops the layers', async (t) => {
   const { sim, peer, work, queue } = await clusterOf(1)
   work.serve('job', never, { durable: true })
   await work.enqueue('job')
@@ -372,7 +372,7 @@ t.test('stop() with grace during startup stops the layers, and start() cuts a sh
   t.throws(() => second.serve('late', () => 1), { code: 'ERR_STOPPED' })
 })
 
-t.test('a servent finishes its running job and closes on shutdown', async (t) => {
+t.test('a Servent finishes its running job and closes when its peer shuts down', async (t) => {
   const { sim, peer, other, sleep, stop, lines } = await clusterOf(2)
   const [first, second] = [new Servent({ peer }).listen(), new Servent({ peer: other.peer }).listen()]
   const data: unknown[] = []
@@ -385,7 +385,7 @@ t.test('a servent finishes its running job and closes on shutdown', async (t) =>
   t.strictSame([data, first.listening, lines], [['done'], false, []])
 })
 
-t.test('the last host reports the in-memory entity states that it drops', async (t) => {
+t.test('the last entity host warns on shutdown that its in-memory entity states are lost', async (t) => {
   const sim = new Simulation({ peers: 1 })
   const peer = sim.peers[0]!
   const accounts = new Entities(new Dispatcher(peer), account)
@@ -396,7 +396,7 @@ t.test('the last host reports the in-memory entity states that it drops', async 
   t.strictSame(lossesOf(peer), { states: 3 })
 })
 
-t.test('stopping the only agent during a flood of pushes neither loses nor duplicates any', async (t) => {
+t.test('no push is lost or duplicated when the only agent is stopped under heavy load', async (t) => {
   const stops = [
     (agent: Agent, peer: Telepathine) => agent.stop({ grace: 0 }).then(() => peer.stop()),
     (agent: Agent, peer: Telepathine) => agent.stop().then(() => peer.stop()),
@@ -429,7 +429,7 @@ t.test('stopping the only agent during a flood of pushes neither loses nor dupli
   t.strictSame([ran.length, new Set(ran).size, lines], [pushed, pushed, []])
 })
 
-t.test('failed attempts and dead letters emit events, and the log names the job and the error', async (t) => {
+t.test('failed jobs emit job:failed and job:dead events, and the log names the job and the error', async (t) => {
   const { sim, peer, work, lines } = await clusterOf(1)
   const events: [string, FailedJob][] = []
   const error = new Error('no such address')

@@ -19,7 +19,7 @@ async function setUp() {
 const earlierStops = { alone: undefined, 'in the drain of its peer': { drainMS: 5_000, grace: 20_000 } }
 
 for (const [when, earlier] of Object.entries(earlierStops)) {
-  t.test(`a dispatcher that stops ${when} accepts no new work, but serves its running job's calls`, async (t) => {
+  t.test(`a dispatcher that stops ${when} takes no new work, but still serves calls from its own job`, async (t) => {
     const { sim, peer, work, other, sleep } = await setUp()
     const typeOf = (name: string) => defineEntity('who', { methods: { ask: () => name } })
     const [, entities] = [new Entities(work, typeOf('first')), new Entities(other, typeOf('second'))]
@@ -40,7 +40,7 @@ for (const [when, earlier] of Object.entries(earlierStops)) {
   })
 }
 
-t.test('an agent stopped during the drain serves only its own process, until it is idle', async (t) => {
+t.test('an agent that stops during drainMS accepts only local requests, until its running ones finish', async (t) => {
   const { sim, peer, sleep } = await setUp()
   class Who extends Actor {
     static override expose = ['index']
@@ -65,7 +65,7 @@ t.test('an agent stopped during the drain serves only its own process, until it 
   for (const results of await Promise.all(elsewhere)) t.same(results, { [second.identity]: 'done' })
 })
 
-t.test("running jobs can use all entities while every host's dispatcher is stopping", async (t) => {
+t.test('running jobs can still call every entity while the dispatchers of all entity hosts are stopping', async (t) => {
   const { sim, work, other, third, sleep } = await setUp()
   const type = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
   const sums: number[] = []
@@ -84,7 +84,7 @@ t.test("running jobs can use all entities while every host's dispatcher is stopp
 })
 
 for (const jobMs of [1_900, 60_000]) {
-  t.test(`changes made by close hooks are saved even if a ${jobMs} ms job uses up the grace period`, async (t) => {
+  t.test(`an entity's close hook saves its state even if a ${jobMs} ms job uses up the grace period`, async (t) => {
     const { sim, work, other, sleep } = await setUp()
     const close = (entity) => sleep(500).then(() => (entity.state = 'closed'))
     const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
@@ -100,7 +100,7 @@ for (const jobMs of [1_900, 60_000]) {
   })
 }
 
-t.test('the last entity host still serves a peer that one of its handlers awaits during shutdown', async (t) => {
+t.test('the last entity host accepts remote calls during shutdown if a running handler depends on them', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   const type = defineEntity('item', { methods: { price: () => 7 } })
   const [, items] = [new Entities(work, type), new Entities(other, type, { host: false })]
@@ -114,7 +114,7 @@ t.test('the last entity host still serves a peer that one of its handlers awaits
   t.equal(await answer, 7)
 })
 
-t.test('a busy, stopping dispatcher keeps in-memory entity state if the other host exits first', async (t) => {
+t.test('in-memory entity state survives while a stopping host finishes a call and the other host exits', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [work, other] = sim.peers.map((peer) => new Dispatcher(peer))
   const type = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
@@ -139,7 +139,7 @@ for (const [url, methodMs, limit] of [
   [undefined, 20, 'timeoutMS'],
   ['memory:', 1_500, 'grace'],
 ] as const) {
-  t.test(`entities with ${methodMs} ms methods move to a late host before another call uses up ${limit}`, async (t) => {
+  t.test(`entities with ${methodMs} ms methods move while a stuck call delays shutdown until ${limit}`, async (t) => {
     const sim = new Simulation({ peers: 3 })
     const queue = url && (await openQueue(url))
     const [work, next, caller] = sim.peers.map((peer) => new Dispatcher(peer, { queue }))
@@ -183,7 +183,7 @@ for (const timeoutMS of [1_000, 5_000, 20_000]) {
   })
 }
 
-t.test('a peer waits one extra second for confirmations if a layer has used up its timeout', async (t) => {
+t.test('if a dispatcher uses up timeoutMS, the peer waits another second for its writes to be confirmed', async (t) => {
   const { sim, peer, work, sleep } = await setUp()
   work.serve('slow', () => sleep(60_000))
   void work.request('slow').catch(() => undefined)
@@ -196,7 +196,7 @@ t.test('a peer waits one extra second for confirmations if a layer has used up i
   t.equal(Math.round((sim.now() - began) / 1_000), 11)
 })
 
-t.test("idle entities are handed off even if withdrawing a service uses up the peer's timeout", async (t) => {
+t.test('idle entities are handed off even if waiting for a withdrawn service uses up timeoutMS', async (t) => {
   const { sim, peer, work, other, sleep } = await setUp()
   const close = (entity) => sleep(4_000).then(() => (entity.state = 'closed'))
   const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
@@ -213,7 +213,7 @@ t.test("idle entities are handed off even if withdrawing a service uses up the p
   t.equal(states.filter((state) => state === 'closed').length, open)
 })
 
-t.test('a job that is awaiting a call does not lose an attempt when the grace period expires', async (t) => {
+t.test('a job aborted by shutdown while it awaits a call is requeued without using up an attempt', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   work.serve('slow', () => sleep(20_000))
   work.serve('job', () => work.request('slow'), { durable: true })

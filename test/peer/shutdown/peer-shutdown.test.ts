@@ -60,7 +60,7 @@ t.test('stop() resolves under a custom clock that the test does not advance', as
   await t.resolves(peer.stop())
 })
 
-t.test('a stopping writer still emits peer:rejected if its last write is too large for a peer', async (t) => {
+t.test("a stopping peer emits peer:rejected if its last write exceeds another peer's maxValueBytes", async (t) => {
   const world = new World()
   const [writer] = (await world.cluster(1)) as [Telepathine]
   await world.settle(world.peer(0, [writer.name], { maxValueBytes: 1_000 }).start().joined())
@@ -149,7 +149,7 @@ t.test('timeoutMS covers both flushing the layers and leaving the cluster', asyn
   t.strictSame(seen, ['before', 'stopping', 'stop'])
 })
 
-t.test('a layer that does not finish flushing still leaves the peer time to leave the cluster', async (t) => {
+t.test("the peer still has time to leave the cluster if a layer's flush exceeds timeoutMS", async (t) => {
   const { peer } = await withLayer(60_000)
   const stopped = peer.stop({ timeoutMS: 700 })
   await t.resolves(stopped)
@@ -164,7 +164,7 @@ t.test('start() during shutdown stops waiting for the layers and restarts the pe
   t.strictSame(sim.peers[1]!.livePeers(), [peer.name])
 })
 
-t.test("cancelling a restart with stop() does not reject with the previous shutdown's error", async (t) => {
+t.test('after a shutdown times out, a later start() and stop() do not reject with the old error', async (t) => {
   const { peer } = await cutOff()
   await t.rejects(peer.stop({ timeoutMS: 700 }), { code: 'ERR_TIMEOUT' })
   void peer.start().stop()

@@ -53,7 +53,7 @@ async function holding(t: Test, ...seeds: string[]) {
   return { peer, finish: () => (held[0]?.end(), answer) }
 }
 
-t.test('during a drain, each connection is closed after its response, until the peer restarts', async (t) => {
+t.test('during drainMS, responses have Connection: close, and keep-alive resumes after a restart', async (t) => {
   const { peer, finish } = await holding(t)
   void peer.stop({ drainMS: grace })
   t.strictSame([await finish(), await ask(peer, '/'), await ask(peer, '/')], ['200 close', '200 close', '200 close'])
@@ -61,7 +61,7 @@ t.test('during a drain, each connection is closed after its response, until the 
   t.equal(await ask(await peer.start().ready(), '/'), '200 keep-alive')
 })
 
-t.test("during the grace period, a request is served and closes the port, but a health check doesn't", async (t) => {
+t.test('the port closes after serving a request during the grace period, unless it was a health check', async (t) => {
   const { peer, finish } = await holding(t)
   const stopped = peer.stop({ grace })
   for (let i = 0; i < 20; i++) t.equal(await ask(peer, '/own/readyz'), '503 close')
@@ -71,7 +71,7 @@ t.test("during the grace period, a request is served and closes the port, but a 
   await stopped
 })
 
-t.test('the port closes before the layers do, even without a request during the grace period', async (t) => {
+t.test('the port closes before the layers hand off their state, even if no request arrives', async (t) => {
   const { peer, finish } = await holding(t)
   await finish()
   let late = ''
@@ -92,7 +92,7 @@ t.test('a connection opened before shutdown can send its first request after the
   await stopped
 })
 
-t.test('a connection that sends nothing does not use up the grace period', async (t) => {
+t.test('shutdown does not wait the whole grace period for a connection that sends nothing', async (t) => {
   const { peer, finish } = await holding(t)
   const socket = connect(peer.port, '127.0.0.1').resume()
   await once(socket, 'connect')
@@ -100,7 +100,7 @@ t.test('a connection that sends nothing does not use up the grace period', async
   await t.resolves(Promise.all([peer.stop({ grace }), once(socket, 'close')]))
 })
 
-t.test("stop() waits for a request to the peer's own routes whose body is still in flight", async (t) => {
+t.test("stop() waits for a request to the peer's HTTP API whose body has not arrived yet", async (t) => {
   const peer = await started(t, { http: true })
   new Dispatcher(peer).serve('echo', (input) => input)
   const headers = { ...post.headers, expect: '100-continue' }
@@ -114,7 +114,7 @@ t.test("stop() waits for a request to the peer's own routes whose body is still 
   await stopped
 })
 
-t.test('a peer that joins after the port has closed connects to the stopping peer and sees it leave', async (t) => {
+t.test('a stopping peer with a closed port can still connect to a joining peer and leave cleanly', async (t) => {
   const seed = await started(t, {})
   const { peer, finish } = await holding(t, seed.name)
   const reasons: string[] = []

@@ -26,32 +26,29 @@ async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[
 
 for (const [kind, write] of Object.entries(writes)) {
   for (const seeds of ['list', 'function']) {
-    t.test(
-      `stop() warns about ${kind} written before ready(), and delivers one written after (seed ${seeds})`,
-      async (t) => {
-        const world = new World()
-        const servers = await world.cluster(2)
-        let arrivals = 0
-        for (const server of servers) {
-          server.hear('event', () => arrivals++)
-          server.on('set', () => arrivals++)
-          server.map('map').on('change', () => arrivals++)
-          server.counter('counter').on('change', () => arrivals++)
-        }
-        const names = [servers[0]!.name]
-        for (const isReady of [false, true]) {
-          const peer = world.peer(0, seeds === 'list' ? names : () => names).start()
-          if (isReady) await world.settle(peer.ready())
-          write(peer)
-          t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [[advice], 0])
-        }
-        await world.stop()
-      },
-    )
+    t.test(`stop() warns about ${kind} written before ready(), but not after (seed ${seeds})`, async (t) => {
+      const world = new World()
+      const servers = await world.cluster(2)
+      let arrivals = 0
+      for (const server of servers) {
+        server.hear('event', () => arrivals++)
+        server.on('set', () => arrivals++)
+        server.map('map').on('change', () => arrivals++)
+        server.counter('counter').on('change', () => arrivals++)
+      }
+      const names = [servers[0]!.name]
+      for (const isReady of [false, true]) {
+        const peer = world.peer(0, seeds === 'list' ? names : () => names).start()
+        if (isReady) await world.settle(peer.ready())
+        write(peer)
+        t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [[advice], 0])
+      }
+      await world.stop()
+    })
   }
 }
 
-t.test('a cancelled restart warns once for all kinds of writes, and the next start delivers them', async (t) => {
+t.test('stop() before ready() warns once about all unsent writes, and the next start() sends them', async (t) => {
   const world = new World()
   const [peer, other] = (await world.cluster(2)) as [Telepathine, Telepathine]
   let heard = 0
@@ -64,7 +61,7 @@ t.test('a cancelled restart warns once for all kinds of writes, and the next sta
   await world.stop()
 })
 
-t.test('a cancelled start does not warn if there is no other peer or the user has written nothing', async (t) => {
+t.test('stop() before ready() does not warn if there is no other peer or the application wrote nothing', async (t) => {
   const world = new World()
   for (const seeds of [[], ['127.0.0.1:9000']]) {
     const alone = world.peer(9000, seeds).start()
@@ -78,7 +75,7 @@ t.test('a cancelled start does not warn if there is no other peer or the user ha
   t.strictSame(await remediesOfStop(world, peer), [])
 })
 
-t.test('a cancelled restart does not warn about writes that the previous shutdown delivers', async (t) => {
+t.test('calling stop(), start() and stop() in quick succession does not warn about earlier writes', async (t) => {
   const world = new World()
   const [, peer] = (await world.cluster(2)) as [Telepathine, Telepathine]
   peer.set('key', 1)
@@ -87,7 +84,7 @@ t.test('a cancelled restart does not warn about writes that the previous shutdow
   await world.stop()
 })
 
-t.test('a peer that stops after ready() blames its unreachable seed for undelivered writes', async (t) => {
+t.test('stop() after ready() advises checking the seeds if its writes have not reached any peer', async (t) => {
   const world = new World()
   const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start().ready())
   peer.say('event')

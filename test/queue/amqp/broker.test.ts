@@ -12,7 +12,7 @@ function fakeModel(): EventEmitter & ChannelModel {
   return Object.assign(new EventEmitter(), methods) as unknown as EventEmitter & ChannelModel
 }
 
-t.test('errors include the reason that reconnecting failed, until it succeeds', async (t) => {
+t.test('while RabbitMQ is disconnected, errors say why the last reconnection attempt failed', async (t) => {
   let model = fakeModel()
   let obstacle: Error | undefined
   const broker = new BrokerClient({

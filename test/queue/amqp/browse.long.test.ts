@@ -9,12 +9,12 @@ t.setTimeout(fileTimeoutMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
-t.test('with a RabbitMQ delivery-limit policy', { skip }, async (t) => {
+t.test('queues with a RabbitMQ delivery-limit policy', { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   await server.ctl('set_policy', 'limit', '^limited', '{"delivery-limit": 1}', '--apply-to', 'queues')
 
-  await t.test('dead letters survive any number of reads', async (t) => {
+  await t.test('listing dead letters repeatedly does not make RabbitMQ drop them', async (t) => {
     const reader = await engine(t, server.url, 'limited')
     await reader.add(job('dead', 's'))
     await reader.bury(await receiveOne(reader, 's'), Uint8Array.of(1))

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { ReadProgress } from '../../../lib/queue/amqp/browse.js'
 
-t.test('a finished read ignores later errors', async (t) => {
+t.test('ReadProgress ignores errors that occur after the read has finished', async (t) => {
   const reading = new ReadProgress(60_000, 'it took too long')
   reading.resetIdleTimer()
   t.equal(reading.isEnded, false)
@@ -12,7 +12,7 @@ t.test('a finished read ignores later errors', async (t) => {
   t.equal(reading.isEnded, true)
 })
 
-t.test('a read fails on an idle timeout or a channel error', async (t) => {
+t.test('ReadProgress rejects if the read makes no progress in time, or if fail() is called', async (t) => {
   await t.rejects(new ReadProgress(1, 'it took too long').ended, { message: 'it took too long' })
   const reading = new ReadProgress(60_000, 'it took too long')
   reading.fail(new Error('gone'))

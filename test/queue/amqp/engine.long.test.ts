@@ -39,7 +39,7 @@ async function succeeds(operation: () => Promise<unknown>): Promise<void> {
   )
 }
 
-t.test('opening fails if the broker does not respond', async (t) => {
+t.test('opening a queue fails if the broker does not respond', async (t) => {
   const { url, next } = await silentServer(t)
   const came = next()
   await t.rejects(open(url, { name: 'mute', keepMs: 60_000 }, 50), { code: 'ERR_QUEUE', message: /is not responding/ })
@@ -48,7 +48,7 @@ t.test('opening fails if the broker does not respond', async (t) => {
   t.pass('the connection is closed')
 })
 
-t.test('opening fails if the broker stops responding after the handshake', async (t) => {
+t.test('opening a queue fails if the broker stops responding after the handshake', async (t) => {
   const model = Object.assign(new EventEmitter(), { createConfirmChannel: () => new Promise(() => undefined) })
   const signals: AbortSignal[] = []
   const engine = new AMQPEngine(
@@ -130,7 +130,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     t.equal(await two.blob('blob'), undefined)
   })
 
-  await t.test('a keyed job is still delivered if the first lookup of its stored state fails', async (t) => {
+  await t.test('a job with an idempotency key is delivered even if the first lookup of the key fails', async (t) => {
     const { broker, engine: consuming } = await engine(t)
     const { now } = Date
     let aheadMs = 0
@@ -167,7 +167,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     t.equal(broker.open.size, before)
   })
 
-  await t.test('every channel is replaced when it closes', async (t) => {
+  await t.test('reopens its job, outcome and publisher channels when they close', async (t) => {
     const { broker, engine: consuming } = await engine(t)
     const received: string[] = []
     const consumer = await consuming.consume('s', 5, (delivery) => {
@@ -192,7 +192,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     await consumer.stop()
   })
 
-  await t.test('runs only one of many concurrently added jobs with the same key', async (t) => {
+  await t.test('runs only one of many concurrently added jobs with the same idempotency key', async (t) => {
     const [{ engine: one }, { engine: two }] = [await engine(t), await engine(t)]
     const received: string[] = []
     const finished: Promise<void>[] = []
@@ -239,7 +239,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     t.strictSame([...(known ?? []), ...((await asked) ?? [])], [1, 2])
   })
 
-  await t.test('listing dead letters keeps only the requested ones in memory', async (t) => {
+  await t.test('listing dead letters does not keep the messages that it skips in memory', async (t) => {
     const { broker, engine: one } = await engine(t)
     const tokens = Array.from({ length: 30 }, (_, i) => `passed-${i}`)
     let buried = 0
@@ -330,7 +330,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     await again.stop()
   })
 
-  await t.test('drops duplicates of a key while its job is running, finished or a dead letter', async (t) => {
+  await t.test('drops a duplicate job while the original is running, finished or a dead letter', async (t) => {
     const { engine: one } = await engine(t)
     const received = await receiving(one, 'known', 10)
     for (const [at, end] of (['finish', 'bury'] as const).entries()) {
@@ -353,7 +353,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     )
   })
 
-  await t.test("renews a running job's key at least twice per keep period", async (t) => {
+  await t.test("renews a running job's idempotency key at least twice per retention period", async (t) => {
     const keepMs = 3_600_000
     // The connection needs real timers, so the test fires the renewal timer (the only long one) manually.
     const timers = sinon.spy(globalThis, 'setTimeout')
@@ -377,7 +377,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     }
   })
 
-  await t.test('a key expires keep after its job settles, even if duplicates keep arriving', async (t) => {
+  await t.test('an idempotency key expires after the retention period, even if duplicates keep arriving', async (t) => {
     const keepMs = 1_500
     const brief = new AMQPEngine(new Broker(server.url).connect, { name: 'brief', keepMs })
     t.teardown(() => brief.close())
@@ -396,7 +396,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
     t.equal(received[2]?.token, 'k')
   })
 
-  await t.test("a key's retention period starts when its job settles", async (t) => {
+  await t.test('the retention period of an idempotency key starts when its job succeeds or fails', async (t) => {
     const { broker, engine: one } = await engine(t)
     const received: Delivery[] = []
     const tokens = (): string[] => received.map(({ token }) => token)

@@ -11,11 +11,11 @@ t.setTimeout(fileTimeoutMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
-t.test('job keys', { skip }, async (t) => {
+t.test('idempotency keys on RabbitMQ', { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
 
-  await t.test('are retained when the queue is reopened with a different keep', async (t) => {
+  await t.test('keys are retained when the queue is reopened with a different keep option', async (t) => {
     const before = await engine(t, server.url, 'keep', 60_000)
     await before.add(job('nightly', 's', true))
     const first = await receiveOne(before, 's')
@@ -35,7 +35,7 @@ t.test('job keys', { skip }, async (t) => {
   })
 
   for (const type of ['quorum', 'stream']) {
-    await t.test(`survive a broker crash when the default queue type is ${type}`, async (t) => {
+    await t.test(`keys survive a broker crash when the default queue type is ${type}`, async (t) => {
       await server.ctl('add_vhost', type, '--default-queue-type', type)
       await server.ctl('set_permissions', '-p', type, 'guest', '.*', '.*', '.*')
       const url = `${server.url}/${type}`
@@ -54,7 +54,7 @@ t.test('job keys', { skip }, async (t) => {
     })
   }
 
-  await t.test('delay their job while the node that stores them is down, without blocking later jobs', async (t) => {
+  await t.test('a job waits while the node that stores its key is down, without blocking later jobs', async (t) => {
     // Use fresh servers: in RabbitMQ 3.10, nodes that join a previously killed node return INTERNAL_ERROR for minutes.
     const first = await rabbit()
     const [second, third] = [await rabbit(first), await rabbit(first)]

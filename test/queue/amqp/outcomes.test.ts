@@ -10,7 +10,7 @@ const bytes = (text: string): Uint8Array => Buffer.from(text)
 const catchUp = (outcomes: OutcomeCache): Promise<void> =>
   outcomes.catchUp(async (mark) => outcomes.add(mark, new Uint8Array(0)))
 
-t.test('when the stream is replayed, outcomes are reported only after catching up', async (t) => {
+t.test('while the outcome stream is replayed, listeners are not called until the cache has caught up', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   const seen: string[] = []
   outcomes.watch('x', (outcome) => seen.push(String(outcome)))
@@ -28,7 +28,7 @@ t.test('when the stream is replayed, outcomes are reported only after catching u
   t.strictSame(seen, ['done', 'well'], 'later outcomes are reported at once')
 })
 
-t.test('the first claim wins, whereas the last outcome wins', async (t) => {
+t.test('the cache keeps the first value of a claim, but the latest value of an outcome', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   for (const name of [`${claimPrefix}x`, 'x']) {
     outcomes.add(name, bytes('one'))
@@ -38,7 +38,7 @@ t.test('the first claim wins, whereas the last outcome wins', async (t) => {
   t.strictSame(outcomes.get('x'), bytes('two'))
 })
 
-t.test('catchUp() calls made while a marker message is in flight share the next marker', async (t) => {
+t.test('concurrent catchUp() calls are batched, with one marker message in flight at a time', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   const marks: string[] = []
   const write = async (mark: string): Promise<void> => void marks.push(mark)
@@ -55,7 +55,7 @@ t.test('catchUp() calls made while a marker message is in flight share the next 
   t.equal(marks.length, 2)
 })
 
-t.test('reports no outcomes while catching up fails to write its marker message', async (t) => {
+t.test('the cache returns no outcomes after a failed catchUp(), until a later one succeeds', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   outcomes.restart()
   outcomes.add('x', bytes('one'))

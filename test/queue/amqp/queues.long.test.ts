@@ -37,7 +37,7 @@ t.test('newly created RabbitMQ queues', { skip }, async (t) => {
     t.equal(await producer.consumerCount?.('counted'), 1)
   })
 
-  await t.test('a job stored by a process that did not create the queue survives a broker crash', async (t) => {
+  await t.test('a job survives a broker crash, even if another process has only just created its queue', async (t) => {
     const [maker, other] = [await engine(t), await engine(t)]
     const first = maker.add(job('first', 's'))
     await other.add(job('second', 's'))

@@ -38,7 +38,7 @@ t.test('removes the dedupe ids of finished jobs, and keeps those of waiting jobs
   )
 })
 
-t.test('deletes the blobs of dropped and replaced inputs', async (t) => {
+t.test('deletes the stored input of a job that was deduplicated or replaced', async (t) => {
   const jobStore = new EmbeddedJobStore(new MemoryTable())
   const blobs = ['first', 'unused', 'last']
   for (const blob of blobs) {
@@ -51,7 +51,7 @@ t.test('deletes the blobs of dropped and replaced inputs', async (t) => {
   )
 })
 
-t.test('replaces a waiting job whose last attempt was used up by a lost worker', async (t) => {
+t.test('a new job replaces a waiting duplicate that has used up its attempts', async (t) => {
   const jobStore = new EmbeddedJobStore(new MemoryTable())
   transact(jobStore, () => jobStore.dedupe(deduped('old', { attempts: 1 }), 0))
   take(jobStore)
@@ -60,7 +60,7 @@ t.test('replaces a waiting job whose last attempt was used up by a lost worker',
   t.match(take(jobStore), [{ token: 'old', attempt: 1, bytes: { 0: 2 } }])
 })
 
-t.test('the successor of a cancelled job waits until the worker settles that job or leaves', async (t) => {
+t.test('after a running job is cancelled, its duplicate waits until the worker finishes or leaves', async (t) => {
   const endings: ((jobStore: EmbeddedJobStore, held: HeldJob) => unknown)[] = [
     (jobStore, held) => jobStore.finish(held, failure, 1),
     (jobStore, held) => jobStore.bury(held, failure),
@@ -81,7 +81,7 @@ t.test('the successor of a cancelled job waits until the worker settles that job
   }
 })
 
-t.test('a 1.2.0 worker runs a successor only after the previous job ends, whatever its outcome', async (t) => {
+t.test('a worker on release 1.2.0 starts a duplicate job only after the running one has ended', async (t) => {
   const released = await releasedModule<{ Ledger: typeof EmbeddedJobStore }>(
     firstWithPostgres,
     'queue/embedded',

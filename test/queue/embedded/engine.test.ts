@@ -34,13 +34,13 @@ async function watching() {
   return { reads, heard, announce }
 }
 
-t.test('reads a batch of announced outcomes with a single refresh', async (t) => {
+t.test('refreshes its view of the database only once for a batch of outcome notifications', async (t) => {
   const { reads, heard, announce } = await watching()
   await announce()
   t.strictSame([heard, reads.refreshes], [tokens, 1])
 })
 
-t.test('listeners are called without an outcome if the read fails', async (t) => {
+t.test('calls outcome listeners with undefined if reading the outcomes fails', async (t) => {
   const { reads, heard, announce } = await watching()
   reads.isFailing = true
   await announce()

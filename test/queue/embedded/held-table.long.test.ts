@@ -35,7 +35,7 @@ function shared() {
   return { present, old, take, lose, quarantine, kinds }
 }
 
-t.test('a quarantined job keeps its attempt and loss counts if its worker is lost before it starts', async (t) => {
+t.test("losing a worker before a quarantined job starts does not change the job's counters", async (t) => {
   const { present, take, lose, quarantine, kinds } = shared()
   quarantine()
   t.match(take(present), { attempt: 3, losses: 2 })
@@ -45,7 +45,7 @@ t.test('a quarantined job keeps its attempt and loss counts if its worker is los
   t.notOk(kinds().includes('losses'))
 })
 
-t.test('release 1.4.0 finds, runs and cancels a quarantined job', async (t) => {
+t.test('release 1.4.0 can find, run and cancel a job that the current code quarantined', async (t) => {
   const { present, old, take, quarantine } = shared()
   quarantine()
   t.match(old.find('t'), { state: 'waiting', attempts: 2 })
@@ -55,7 +55,7 @@ t.test('release 1.4.0 finds, runs and cancels a quarantined job', async (t) => {
   t.strictSame(present.depths(), [])
 })
 
-t.test('a dead letter retried by 1.4.0 has its worker loss count reset, despite later failures', async (t) => {
+t.test('the lost-worker count of a dead letter is reset when release 1.4.0 retries it', async (t) => {
   const { present, old, take, quarantine } = shared()
   quarantine()
   const dead = take(old)
@@ -68,7 +68,7 @@ t.test('a dead letter retried by 1.4.0 has its worker loss count reset, despite 
   t.equal(present.firstReady('s')?.rank, 7, 'it has its priority again')
 })
 
-t.test('a job parked by 1.4.0 is not charged for a lost worker', async (t) => {
+t.test('a job that release 1.4.0 fetched but did not start keeps its attempt if the worker is lost', async (t) => {
   const { present, old, take, lose } = shared()
   const failed = take(old)
   transact(old, () => old.requeue(failed, 2, 0, 0))
@@ -78,7 +78,7 @@ t.test('a job parked by 1.4.0 is not charged for a lost worker', async (t) => {
   t.match(take(present), { attempt: 2, losses: 0 })
 })
 
-t.test('loss counts left behind by 1.4.0 are cleaned up when the next process leaves', async (t) => {
+t.test('lost-worker counts left behind by release 1.4.0 are removed when the next process leaves', async (t) => {
   const { present, old, take, lose, quarantine, kinds } = shared()
   quarantine()
   take(present)

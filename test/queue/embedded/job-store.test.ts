@@ -65,7 +65,7 @@ function inOne<T>(jobStore: EmbeddedJobStore, step: () => T, now = 0): T {
   return result
 }
 
-t.test('jobs of one batch are settled independently', (t) => {
+t.test('jobs fetched in one batch can be finished, requeued or dead-lettered independently', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   const tokens = Array.from({ length: 200 }, (_, i) => `t${String(i).padStart(3, '0')}`)
   inOne(jobStore, () => tokens.forEach((token) => jobStore.add(job(token), 0)))
@@ -125,7 +125,7 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
   t.end()
 })
 
-t.test('a process that leaves gracefully does not use up an attempt of its jobs', (t) => {
+t.test('a job does not use up an attempt when its process leaves gracefully', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => jobStore.add(job('a'), 0))
   inOne(jobStore, () => jobStore.take('s', 'me', 1))
@@ -137,7 +137,7 @@ t.test('a process that leaves gracefully does not use up an attempt of its jobs'
   t.end()
 })
 
-t.test('a job is still held if the transaction that settled it is rolled back', (t) => {
+t.test('a job can be finished again if the transaction that finished it was rolled back', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)
   inOne(jobStore, () => jobStore.add(job('a'), 0))
@@ -149,7 +149,7 @@ t.test('a job is still held if the transaction that settled it is rolled back', 
   t.end()
 })
 
-t.test('drops duplicates of a key from when its job is added until its outcome expires', (t) => {
+t.test("drops jobs with the same idempotency key until the first job's outcome expires", (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   const add = (now = 0): string => inOne(jobStore, () => jobStore.add(job('k'), now), now)
   t.equal(add(), 'stored')
@@ -169,7 +169,7 @@ t.test('drops duplicates of a key from when its job is added until its outcome e
   t.end()
 })
 
-t.test('a key is reusable once its outcome expires, even behind a backlog of expired entries', (t) => {
+t.test('an idempotency key is reusable once its outcome expires, even if cleanup has a backlog', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => {
     for (let i = 0; i < 1_000; i++) jobStore.putBlob(`b${i}`, new Uint8Array(1), 1_000)

@@ -64,7 +64,7 @@ function job(token: string, service: string, delayMs = 0): NewJob {
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
-t.test('table reads per job do not grow with the number of job names', async (t) => {
+t.test('the number of table reads per job does not grow with the number of job names', async (t) => {
   const stepsWith = async (services: number, delayMs: number): Promise<number> => {
     const { engine, table, pass, delivered, consume } = opened()
     for (const i of range(services)) await consume(`s${i}`)
@@ -78,7 +78,7 @@ t.test('table reads per job do not grow with the number of job names', async (t)
   for (const delayMs of [0, 100]) t.equal(await stepsWith(100, delayMs), await stepsWith(10, delayMs))
 })
 
-t.test('delivers delayed jobs of several names on time while another name is paused', async (t) => {
+t.test('delivers delayed jobs on time while a different job name is paused', async (t) => {
   const { engine, pass, delivered, consume } = opened()
   for (const service of ['paused', 'x', 'y']) await consume(service)
   await engine.control.setRule('paused', { isPaused: true })
@@ -103,7 +103,7 @@ t.test('notifications work for a job name that contains a line break', async (t)
   t.equal(delivered.length, 1)
 })
 
-t.test('table reads to cancel a job awaiting a retry do not grow with the number of delayed jobs', async (t) => {
+t.test('the cost of cancelling a job in retry backoff does not grow with the number of delayed jobs', async (t) => {
   const stepsWith = async (count: number): Promise<number> => {
     const { engine, table, delivered, consume } = opened()
     await Promise.all([job('a', 's'), ...range(count).map((i) => job(`t${i}`, 's', 1_000))].map((j) => engine.add(j)))
@@ -120,7 +120,7 @@ t.test('table reads to cancel a job awaiting a retry do not grow with the number
   t.equal(await stepsWith(100), await stepsWith(10))
 })
 
-t.test('listing delayed jobs yields to the event loop while it skips other job names', async (t) => {
+t.test('a long scan for the delayed jobs of one name does not block the event loop', async (t) => {
   const { engine, table, pauses } = opened()
   const jobs = range(5_000).map((i) => job(`t${i}`, [1, 2, 4_990].includes(i) ? 'rare' : 'common', 1 + i))
   await Promise.all(jobs.map((each) => engine.add(each)))
@@ -132,7 +132,7 @@ t.test('listing delayed jobs yields to the event loop while it skips other job n
   t.strictSame([tokens, second.next], [[['t1', 't2'], ['t4990']], undefined])
 })
 
-t.test('changes() lists the records changed since a mark, or undefined if it cannot tell', async (t) => {
+t.test('changes() lists the records changed since an earlier call, or undefined if that is unknown', async (t) => {
   const { engine, table } = opened()
   const { changes, replace } = engine.records
   const add = (name: string): Promise<number | undefined> => replace({ name, revision: 0, bytes: Uint8Array.of(1) }, [])

@@ -13,7 +13,7 @@ function setUp() {
   return { sim, one, queue, memory, rows: () => [count('item'), count('lapse')] }
 }
 
-t.test('removes expired items without a read, and keeps items whose expiry was changed', async (t) => {
+t.test('removes expired items in the background, but keeps items whose expiry was extended', async (t) => {
   const { sim, one, rows } = setUp()
   const store = one.store('s')
   await store.set('late', 1, sim.now() + 100_000)
@@ -25,7 +25,7 @@ t.test('removes expired items without a read, and keeps items whose expiry was c
   t.same(rows(), [1, 0])
 })
 
-t.test('another process removes the expired items of a crashed one, even after an outage', async (t) => {
+t.test('expired items of a crashed process are removed by another process, even after an outage', async (t) => {
   const { sim, one, queue, rows } = setUp()
   await sim.run(100)
   await one.store('s').set('k', 1, sim.now() + 5_000)

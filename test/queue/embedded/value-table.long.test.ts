@@ -23,7 +23,7 @@ await queue.close()
 await peer.stop()`
 
 for (const { version, commit } of mixedClusterReleases) {
-  t.test(`release ${version} can use a file queue that contains values, and leaves them intact`, async (t) => {
+  t.test(`release ${version} can run jobs on a file queue without damaging its key-value data`, async (t) => {
     const url = `file://${await folder(t)}`
     await using queue = await openQueue(url)
     const values = requireCapability(queue.engine, 'values', 'the test')

@@ -11,12 +11,12 @@ import { valueContract } from '../fixtures/value-contract.js'
 const valuesOf = ({ engine }: Queue) => requireCapability(engine, 'values', 'the test')
 const bytes = Buffer.from('state')
 
-t.test('a file queue satisfies the value contract', async (t) => {
+t.test('a file queue passes the contract tests for key-value storage', async (t) => {
   const url = `file:${await folder(t)}`
   await valueContract(t, () => openQueue(url))
 })
 
-t.test('a memory queue satisfies the value contract', (t) => valueContract(t, memoryQueue().open))
+t.test('a memory queue passes the contract tests for key-value storage', (t) => valueContract(t, memoryQueue().open))
 
 t.test('a backup includes the values and their revisions', async (t) => {
   const top = await folder(t)

@@ -44,7 +44,7 @@ t.test('batches writes made in the same tick, or during a transaction, into one 
   )
 })
 
-t.test('writeLast() steps run after all other steps in the transaction', async (t) => {
+t.test('writeLast() callbacks run after all write() callbacks in the same transaction', async (t) => {
   const store = new Store()
   const writer = new Writer(store, store.jobStore, () => undefined)
   const order: string[] = []
@@ -99,7 +99,7 @@ t.test('rejects writes if the retried commit also fails, but accepts later write
   )
 })
 
-t.test('a step that throws does not affect the others', async (t) => {
+t.test('a write that throws does not affect the other writes in its transaction', async (t) => {
   const store = new Store()
   const writer = new Writer(store, store.jobStore, () => undefined)
   const failing = writer.write(() => {
@@ -111,7 +111,7 @@ t.test('a step that throws does not affect the others', async (t) => {
   t.equal(store.committed, 1)
 })
 
-t.test('end() lets the current transaction finish, and rejects later writes', async (t) => {
+t.test('close() lets the current transaction finish, and rejects later writes', async (t) => {
   const store = new Store()
   const writer = new Writer(store, store.jobStore, () => undefined)
   const add = (token: string) => writer.write((jobStore, now) => jobStore.add(job(token), now))

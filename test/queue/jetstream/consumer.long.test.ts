@@ -30,7 +30,7 @@ t.test('JetStream consumers', { skip: missing('nats-server') ?? false }, async (
     return { nc, engine, taken, consume, count }
   }
 
-  t.test('losing a process uses up an attempt of its started jobs, but not of its waiting ones', async (t) => {
+  t.test('when a process is lost, only the jobs that it had started use up an attempt', async (t) => {
     const [lost, heir] = [await opened(t, 'lost', 'a'), await opened(t, 'lost', 'b')]
     await heir.engine.control.setRule('s', { perSecond: 1_000 })
     for (const token of ['begun', 'resumed', 'parked']) await heir.engine.add(job(token, 's'))
@@ -54,7 +54,7 @@ t.test('JetStream consumers', { skip: missing('nats-server') ?? false }, async (
     await until(async () => (await heir.count('hops')) === 0)
   })
 
-  t.test('a rate-limited job held during an outage is marked as a possible redelivery', async (t) => {
+  t.test('a job that waits for the rate limit during a server outage is marked as a possible redelivery', async (t) => {
     const { engine, taken, consume, count } = await opened(t, 'away', 'a')
     await engine.control.setRule('s', { perSecond: 0.01 })
     for (const token of ['first', 'second']) await engine.add(job(token, 's'))

@@ -6,7 +6,7 @@ for (const [paused, expected] of [
   [['mail'], 1],
   [['other'], 2],
 ] as const) {
-  t.test(`a freed slot pulls no job until the pause rules are reloaded (${paused[0]} paused)`, async (t) => {
+  t.test(`waits for the list of paused job names to reload before pulling a job (${paused[0]} paused)`, async (t) => {
     let requests = 0
     let arrive
     let follow

@@ -26,13 +26,13 @@ t.test('schedules on JetStream', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
-  t.test('creates exactly one job per second while processes join and leave', async (t) => {
+  t.test('a schedule creates exactly one job per second while processes join and leave', async (t) => {
     const result = await runTicks(() => openQueue(server.url), 60, 1)
     t.match(result, { missing: 0, doubled: 0 })
     t.ok(result.processes > 1)
   })
 
-  t.test('enqueues the pending jobs that another process left in a schedule record', async (t) => {
+  t.test('enqueues the jobs that a crashed process recorded in a schedule but did not enqueue', async (t) => {
     const engine = await open(server.url, { name: 'left', keepMs: 60_000 })
     t.teardown(() => engine.close())
     const revision = await engine.records?.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(1) }, [])
@@ -148,7 +148,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     })
   }
 
-  await t.test('a retried dead letter is not treated as finished if the retry was interrupted', async (t) => {
+  await t.test("a dead letter's old outcome is cleared even if the process closes while retrying it", async (t) => {
     const nc = await plain(t)
     const jsm = await jetstreamManager(nc)
     const interrupted = new JetStreamEngine(nc, jsm, headers, { name: 'interrupted', keepMs: 60_000 })
@@ -166,7 +166,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     t.equal(await other.outcome('dying'), undefined)
   })
 
-  await t.test('jobs still running from a stopped consumer occupy slots of the next consumer', async (t) => {
+  await t.test('a new consumer counts the running jobs of a stopped consumer against its concurrency', async (t) => {
     const paused = await engine(t, 'paused')
     const arrivals = new EventEmitter()
     const next = async (): Promise<Delivery> => (await once(arrivals, 'job'))[0] as Delivery
@@ -210,7 +210,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     t.equal(await reviving.outcome('dying'), undefined)
   })
 
-  await t.test('a possible redelivery becomes stale once another process has settled the job', async (t) => {
+  await t.test('isCurrent() is false for a redelivered job once it has been removed from the stream', async (t) => {
     const nc = await plain(t)
     const [first, second] = [await engine(t, 'copies'), await engine(t, 'copies')]
     await first.add(job('twice'))
@@ -226,7 +226,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     t.equal(await second.outcome('twice'), undefined)
   })
 
-  await t.test('a redelivered job is held back until the lookup of its requeue count succeeds', async (t) => {
+  await t.test('a redelivered job is not passed to the consumer until its requeue count has been read', async (t) => {
     const nc = await plain(t)
     const [first, second] = [await engine(t, 'held'), await engine(t, 'held')]
     await first.add(job('again'))
@@ -276,7 +276,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     t.strictSame(await later.outcome('mine'), Buffer.alloc(1))
   })
 
-  await t.test('reclaims all jobs of a lease that spans several messages', async (t) => {
+  await t.test('redelivers all jobs of a lost peer, even if its lease spans several messages', async (t) => {
     const [nc, lostNc] = [await plain(t), await plain(t)]
     const settings = { name: 'many', keepMs: 60_000 }
     const lost = new JetStreamEngine(lostNc, await jetstreamManager(lostNc), headers, settings)
@@ -324,7 +324,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     t.equal((await received(guest)).token, 'after')
   })
 
-  await t.test('retains requeue counts beyond the maximum delay, and outcomes beyond the ack timeout', async (t) => {
+  await t.test('requeue counts outlast the maximum delay, and outcomes outlast the ack timeout', async (t) => {
     const nc = await plain(t)
     const delaying = await open(server.url, { name: 'kept', keepMs: 1_000 })
     t.teardown(() => delaying.close())
@@ -368,7 +368,7 @@ t.test('the JetStream engine', { skip }, async (t) => {
     })
   })
 
-  await t.test('closes even if the server is unresponsive, and its job is redelivered', async (t) => {
+  await t.test('close() finishes even if the server is unresponsive, and the running job is redelivered', async (t) => {
     const [closing, other] = [await engine(t, 'still'), await engine(t, 'still')]
     await closing.add(job('held'))
     const delivery = await received(closing)

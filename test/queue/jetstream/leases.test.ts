@@ -1,7 +1,7 @@
 import t from 'tap'
 import { ChunkedLease } from '../../../lib/queue/jetstream/leases.js'
 
-t.test('a lease is published only when its deliveries change or it is renewed', async (t) => {
+t.test('a lease is published only when its list of jobs changes or republish() is called', async (t) => {
   const lease = new ChunkedLease()
   t.strictSame([...lease.changes()], [])
   lease.add(1, 'a')
@@ -17,7 +17,7 @@ t.test('a lease is published only when its deliveries change or it is renewed', 
   t.strictSame([...lease.changes()], [[0, '']], 'an empty lease is published as well')
 })
 
-t.test('a large lease is split into message-sized pieces, and only changed ones are published', async (t) => {
+t.test('a large lease is split into chunks, and only the changed chunks are published', async (t) => {
   const lease = new ChunkedLease()
   const count = 2_500
   for (let id = 0; id < count; id++) lease.add(id, `${'x'.repeat(196)}${String(id).padStart(4, '0')}`)

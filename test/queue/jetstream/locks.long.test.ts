@@ -28,7 +28,7 @@ t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t
     jetstream(nc).publish(subjectOf(name), JSON.stringify({ version: 1, token: 9e15, holder, leaseMs }))
   await (await (await process(t))('first'))?.release()
 
-  await t.test("a non-waiting request acquires a dead holder's lock once the lease has expired", async (t) => {
+  await t.test("a dead holder's lock can be acquired without waiting once its lease has expired", async (t) => {
     const tryLock = await process(t)
     await store('long', 'dead', 3_600_000)
     t.equal(await tryLock('long'), undefined)

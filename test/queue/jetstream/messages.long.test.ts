@@ -12,7 +12,7 @@ t.setTimeout(fileTimeoutMs)
 const skip = missing('nats-server') ?? false
 const outcome = Uint8Array.of(1)
 
-t.test('deleting messages just before a server crash', { skip }, async (t) => {
+t.test('when the server crashes just after messages were deleted', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
@@ -82,7 +82,7 @@ t.test('deleting messages just before a server crash', { skip }, async (t) => {
     t.strictSame(await known('first', 'cancelled', 'third', 'fourth', 'fifth'), ['third', 'fourth', 'fifth'])
   })
 
-  await t.test('cancelling a job that precedes a finished one does not lose the last job in the queue', async (t) => {
+  await t.test('cancelling an old job does not lose the most recently added job', async (t) => {
     const before = await opened(t, 'last')
     const [, done] = await before.hold('cancelled', 'done')
     await before.engine.finish(done as Delivery, outcome)
@@ -118,7 +118,7 @@ t.test('deleting messages just before a server crash', { skip }, async (t) => {
     t.strictSame(await letters(), ['fourth', 'fifth'])
   })
 
-  await t.test('a job in a recreated stream is not mistaken for a deleted one with the same sequence', async (t) => {
+  await t.test('a job in a recreated stream is kept, even if a deleted job had the same sequence number', async (t) => {
     const before = await opened(t, 'anew')
     await before.add('cancelled')
     await before.engine.control?.cancel('cancelled', outcome)

@@ -33,13 +33,13 @@ t.test('retries a request after transient errors', async (t) => {
   t.equal(nats.requests.length, codes.length + 1)
 })
 
-t.test('treats a message as stored if its subject has one, since an earlier try may have worked', async (t) => {
+t.test('a retried publish() succeeds if the server already has a message with that subject', async (t) => {
   const { nats, messages } = answering(t, refusal(10_164), refusal(10_071))
   await messages.publish(['job', 's', 'token'], none, {}, { lastSubjectSequence: 0 })
   t.equal(nats.requests.length, 2)
 })
 
-t.test('keeps retrying through two leader elections with replicas, but fails sooner without', async (t) => {
+t.test('retries long enough for two leader elections, but only if the streams are replicated', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['Date'] })
   t.teardown(() => clock.restore())
   const { messages } = answering(t)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { PossibleRedeliveries } from '../../../lib/queue/jetstream/possible-redeliveries.js'
 
-t.test('jobs waiting during an outage resume on reconnect, even after several disconnect events', async (t) => {
+t.test('lastSequence resolves on reconnect, even after several disconnect events', async (t) => {
   const jobs = new PossibleRedeliveries()
   jobs.onDisconnect()
   const first = jobs.lastSequence

@@ -149,7 +149,7 @@ t.test('replaces its pull requests if their expiry notifications are lost', asyn
   t.ok(consumer.batches.length > 2)
 })
 
-t.test('restores the consumer if the server does not respond or reports it missing', async (t) => {
+t.test('recreates the JetStream consumer if the server does not respond or reports it missing', async (t) => {
   const { consumer, restored } = pulling(t, 3, 50)
   consumer.forget()
   await until(() => restored.length === 1 && consumer.open === 3)
@@ -172,7 +172,7 @@ t.test('replaces its pull requests when heartbeats stop', async (t) => {
   t.strictSame([restored.length, consumer.open], [1, 3])
 })
 
-t.test('renew() requests only as many messages as the old requests had left', async (t) => {
+t.test('renew() requests only as many messages as the old pull requests were still waiting for', async (t) => {
   const { consumer, puller, received } = pulling(t, 3)
   consumer.send('a')
   consumer.closing = () => consumer.send('late')

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { RecheckThrottle } from '../../../lib/queue/jetstream/recheck-throttle.js'
 
-t.test('spaces rechecks by four times the duration of the previous check', async (t) => {
+t.test('delays each recheck by four times the duration of the previous check', async (t) => {
   const rechecks = new RecheckThrottle()
   t.strictSame(
     [0, 10, 20].map((since) => since + 10 + rechecks.reserve(since, since + 10)),

@@ -10,7 +10,7 @@ import { missing, nats } from '../fixtures/servers.js'
 t.setTimeout(fileTimeoutMs)
 
 t.test(
-  'errors include why reconnecting failed, until it succeeds',
+  'while JetStream is disconnected, errors say why the last reconnection attempt failed',
   { skip: missing('nats-server') ?? false },
   async (t) => {
     const server = await nats()

@@ -46,7 +46,7 @@ t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false 
     return { nc, jsm, messages, streams, records: new StreamRecords(messages, streams, add) }
   }
 
-  await t.test('changes() lists the records changed since a mark, unless the stream was recreated', async (t) => {
+  await t.test('changes() lists the records changed since an earlier call, unless the stream is deleted', async (t) => {
     const [writer, { records, jsm }] = [await opened(t, 'changes'), await opened(t, 'changes')]
     for (const name of ['a', 'b', 'c']) await put(writer.records, name, 1)
     const first = await records.changes(undefined)
@@ -60,7 +60,7 @@ t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false 
     t.equal((await records.changes(second.mark)).names, undefined)
   })
 
-  await t.test('creates at most two consumers concurrently', async (t) => {
+  await t.test('at most two JetStream consumers are created concurrently', async (t) => {
     const { jsm, streams } = await opened(t, 'many')
     const add = jsm.consumers.add.bind(jsm.consumers)
     let [running, most] = [0, 0]
@@ -103,7 +103,7 @@ t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false 
     t.strictSame(await listed(records), ['a=2', 'b=1'])
   })
 
-  await t.test("rejects an update with new jobs until the record's pending jobs are enqueued", async (t) => {
+  await t.test('replace() rejects new jobs until the jobs of the previous update have been enqueued', async (t) => {
     const dying = await opened(t, 'left', () => Promise.reject(new Error('died')))
     const added: string[] = []
     const { records } = await opened(t, 'left', async ({ token }) => void added.push(token))

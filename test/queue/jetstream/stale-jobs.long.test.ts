@@ -19,7 +19,7 @@ const job = (token: string) => ({
   isKeyed: true,
 })
 
-t.test('finished jobs left in the stream by a server crash', { skip: missing('nats-server') ?? false }, async (t) => {
+t.test('finished jobs that a server crash left in the stream', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
   const nc = await connect({ servers: server.url })
   t.teardown(async () => {
@@ -65,7 +65,7 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
     }
   }
 
-  await t.test('are removed, while running, waiting and delayed jobs are kept', async (t) => {
+  await t.test('cleanup removes finished jobs, but keeps running, waiting and delayed jobs', async (t) => {
     const { engine, held, afterStart, stored } = await keeping(t, 'mixed', ['running', 'done', 'delayed', 'dead'])
     await engine.finish(held('done'), outcome)
     await engine.requeue(held('delayed'), 3_600_000, 'uncounted')
@@ -75,7 +75,7 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
     t.strictSame(await stored(), { running: 1, delayed: 1, waiting: 1 })
   })
 
-  await t.test('are removed even after their outcome has expired, if no job is unacknowledged', async (t) => {
+  await t.test('cleanup removes a finished job whose outcome has expired, if no other job is running', async (t) => {
     const { engine, held, afterStart, stored } = await keeping(t, 'idle', ['done'])
     await engine.finish(held('done'), outcome)
     await engine.add(job('waiting'))
@@ -84,7 +84,7 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
     t.strictSame(await stored(), { waiting: 1 })
   })
 
-  await t.test('do not block their key after their outcome has expired', async (t) => {
+  await t.test('a finished job does not block its idempotency key after its outcome has expired', async (t) => {
     const { engine, held, afterStart, stored } = await keeping(t, 'busy', ['nightly', 'running'])
     await engine.finish(held('nightly'), outcome)
     await streams.purge('busy_outcomes')
@@ -98,7 +98,7 @@ t.test('finished jobs left in the stream by a server crash', { skip: missing('na
     t.match(await new Promise((resolve) => void later.consume('s', 1, resolve)), { token: 'nightly', attempt: 1 })
   })
 
-  await t.test('are not confused with a running job below the ack floor', async (t) => {
+  await t.test("cleanup keeps a running job, even if the consumer's ack floor has moved past it", async (t) => {
     const { afterStart } = await keeping(t, 'floor', ['running'])
     const [consumer] = await consumers.list('floor_jobs').next()
     // Move the consumer's ack floor past running job 1, by acknowledging a nonexistent job 2 with job 1's delivery

@@ -57,7 +57,7 @@ t.test('streams on a single server', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
-  await t.test('retains outcomes for the longest keep that the queue has been opened with', async (t) => {
+  await t.test('retains outcomes for the longest keep option that any process has used', async (t) => {
     const { jsm } = await managed(t, server.url)
     const ageMs = async (): Promise<number> => (await jsm.streams.info('kept_outcomes')).config.max_age / 1e6
     await opened(t, server.url, 'kept', 2 * hourMs)
@@ -75,7 +75,7 @@ t.test('streams on a single server', { skip }, async (t) => {
     t.match((await jsm.streams.info('changed_jobs')).config, { max_msgs: 1_000, description: 'ours' })
   })
 
-  await t.test('rejects the replicas option, even if the streams already exist', async (t) => {
+  await t.test('opening a queue with ?replicas=3 fails, even if its streams already exist', async (t) => {
     await opened(t, server.url, 'single')
     await t.rejects(open(`${server.url}?replicas=3`, { name: 'single', keepMs: hourMs }), {
       code: 'ERR_QUEUE',

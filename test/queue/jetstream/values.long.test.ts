@@ -17,7 +17,7 @@ t.setTimeout(fileTimeoutMs)
 const skip = missing('nats-server') ?? false
 const byte = (value: number): Uint8Array => Uint8Array.of(value)
 
-t.test('values on a single JetStream server', { skip }, async (t) => {
+t.test('key-value storage on a single JetStream server', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
 
@@ -44,7 +44,7 @@ t.test('values on a single JetStream server', { skip }, async (t) => {
     }
   }
 
-  await t.test("satisfy the value contract through the engine's worker thread", (t) =>
+  await t.test('passes the key-value contract tests when the engine runs in a worker thread', (t) =>
     valueContract(t, () => openQueue(server.url)),
   )
 
@@ -98,18 +98,18 @@ t.test('values on a single JetStream server', { skip }, async (t) => {
   })
 })
 
-t.test('values on a JetStream cluster', { skip }, async (t) => {
+t.test('key-value storage on a JetStream cluster', { skip }, async (t) => {
   const { servers, url } = await natsCluster(t)
   const opened = async () => new Queue(url, await open(`${url}?replicas=3`, { name: 'c', keepMs: 60_000 }))
 
-  await t.test('satisfy the value contract', (t) => valueContract(t, opened))
+  await t.test('passes the key-value contract tests', (t) => valueContract(t, opened))
 
   const queues = [await opened(), await opened(), await opened()]
   t.teardown(() => Promise.all(queues.map((queue) => queue.close())))
   const all = queues.map(({ engine }) => requireCapability(engine, 'values', 'the test'))
   const [one, other] = all as [StreamValues, StreamValues]
 
-  await t.test('a value survives more conflicting creates than the stream keeps versions', async (t) => {
+  await t.test('a value survives many failed attempts to create the same key', async (t) => {
     const revision = await one.replace('g', 'kept', 0, byte(1))
     for (let at = 0; at < 70; at++) await other.replace('g', 'kept', 0, byte(2))
     t.strictSame(await other.get('g', 'kept'), { revision, bytes: byte(1) })

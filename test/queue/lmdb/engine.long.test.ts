@@ -27,12 +27,14 @@ async function newQueue(keep = 3_600_000): Promise<TestQueue> {
   }
 }
 
-t.test('a file queue satisfies the durable job contract', (t) =>
+t.test('a file queue passes the contract tests for durable jobs', (t) =>
   contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
 )
 
-t.test('a file queue satisfies the dedupe contract', async (t) => dedupeContract(t, await newQueue()))
-t.test('a file queue satisfies the job control contract', (t) => controlContract(t, () => newQueue(1_000)))
+t.test('a file queue passes the contract tests for deduplication', async (t) => dedupeContract(t, await newQueue()))
+t.test('a file queue passes the contract tests for cancellation, pausing, rate limits and dependencies', (t) =>
+  controlContract(t, () => newQueue(1_000)),
+)
 
 async function folderOf(t: Test): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
@@ -53,7 +55,7 @@ const job = (token: string) => {
   return { token, service: 's', bytes: new Uint8Array(10), delayMs: 0, priority: 0, isKeyed: false }
 }
 
-t.test('a consumer never holds more jobs than its concurrency, however they are settled', async (t) => {
+t.test('a consumer stays within its concurrency, whether jobs are finished, requeued or both', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   const [count, concurrency] = [400, 7]
   const done = new Set<string>()
@@ -115,7 +117,7 @@ t.test('a job settled inside the delivery callback frees its slot only once', as
   await engine.close()
 })
 
-t.test('a watcher gets the outcome even if the worker is killed before it sends a notification', async (t) => {
+t.test("watch() reports a job's outcome even if the worker is killed before sending a notification", async (t) => {
   const folder = await folderOf(t)
   await using queue = await openQueue(`file://${folder}`)
   const { engine } = queue
@@ -173,7 +175,7 @@ t.test('rejects invalid file URLs, and accepts a directory name with an escaped 
   t.strictSame(await readdir(folder), ['50%off'])
 })
 
-t.test('stores one job per key, and returns its bytes when it is discarded', async (t) => {
+t.test('add() drops jobs with a duplicate idempotency key, and discard() returns the original job', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   const keyed = { ...job('a'), isKeyed: true }
   t.strictSame([await engine.add(keyed), await engine.add(keyed)], ['stored', 'dropped'])
@@ -190,7 +192,7 @@ t.test('stores one job per key, and returns its bytes when it is discarded', asy
   await engine.close()
 })
 
-t.test('a key is reusable each time its outcome expires, even with no writes in between', async (t) => {
+t.test('an idempotency key is reusable once its outcome expires, even if the queue has been idle', async (t) => {
   const engine = await open(await folderOf(t), { name: 'q', keepMs: 1 })
   const keyed = { ...job('nightly'), isKeyed: true }
   let done = 0

@@ -27,6 +27,6 @@ async function newQueue(keep = 3_600_000): Promise<TestQueue> {
   }
 }
 
-t.test("a file queue satisfies the durable job contract using only lmdb's documented transactions", (t) =>
+t.test("a file queue passes the durable job contract tests without lmdb's batch() method", (t) =>
   contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
 )

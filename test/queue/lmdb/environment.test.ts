@@ -14,7 +14,7 @@ t.test('the lmdb peer dependency range matches the one that the tests use', asyn
   t.equal(peerDependencies?.lmdb, devDependencies?.lmdb)
 })
 
-t.test('reads release their snapshot, so a blocked caller cannot prevent page reuse', async (t) => {
+t.test('each read releases its LMDB snapshot, so that free pages can be reused', async (t) => {
   const path = await realpath(await mkdtemp(join(tmpdir(), 'telepathine-queue-')))
   const database: Database = lmdb.open({ path, noSubdir: false, overlappingSync: false, ...batchOptions })
   const share = await openEnvironment(
@@ -105,18 +105,18 @@ const otherVersions: Record<string, (database: Database) => object> = {
   },
 }
 for (const [name, change] of Object.entries(otherVersions)) {
-  t.test(`falls back to documented transactions if lmdb ${name}`, async (t) => {
+  t.test(`falls back to unbatched transactions if the installed lmdb version ${name}`, async (t) => {
     const { add, count } = await counter(t, change)
     t.strictSame([await add(), await add(), await add(), count()], [false, false, false, 3])
   })
 }
 
-t.test('falls back to documented transactions if lmdb ignores the batch options', async (t) => {
+t.test('falls back to unbatched transactions if lmdb is opened without the batch options', async (t) => {
   const { add, count } = await counter(t, () => ({}), {})
   t.strictSame([await add(), await add(), count()], [false, false, 2])
 })
 
-t.test('starts batching writes even if the first probe did not get the lock in time', async (t) => {
+t.test('retries batching writes after the first attempt fails to get the write lock in time', async (t) => {
   const { database, add } = await counter(t, () => ({ getWriteTxnId: () => 0 }))
   t.equal(await add(), false)
   Reflect.deleteProperty(database, 'getWriteTxnId')

@@ -27,38 +27,34 @@ function macOS() {
   return system
 }
 
-t.test(
-  'on macOS, a process that refuses connections is dead only once its file lock is free',
-  { skip: isWindows },
-  async (t) => {
-    const [path, system, id] = [await folder(t), macOS(), 'the_other_id']
-    const locks = createLivenessLocks('darwin', system.open)
-    const neighbours = new SiblingProcesses(path, new TransactionGate(), locks)
-    t.teardown(() => neighbours.close())
-    await neighbours.listen()
-    // Create a socket that refuses connections, as one with a full backlog does on macOS.
-    const socket = neighbours.sockets.addressOf(id)
-    const listenAndDie = 'net.createServer().listen(process.argv[1], () => process.kill(process.pid, 9))'
-    spawnSync(process.execPath, ['--eval', listenAndDie, socket], { env: {} })
-    locks?.hold(socket)
-    const dead: string[] = []
-    neighbours.connectTo([id], { onNotice: () => undefined, onProcessDied: (each) => dead.push(each) })
-    await until(() => system.refusals + dead.length > 0)
-    t.strictSame(dead, [])
-    closeSync(system.held.get(`${socket}.lock`) as number)
-    system.held.delete(`${socket}.lock`)
-    await until(() => dead.length > 0)
-    t.strictSame(dead, [id])
-    t.ok(fstatSync(system.held.get(`${neighbours.sockets.addressOf(neighbours.id)}.lock`) as number), 'its own lock')
-    neighbours.close()
-    t.strictSame(
-      readdirSync(path).filter((name) => name.endsWith('.lock')),
-      [],
-    )
-  },
-)
+t.test('on macOS, a process is considered alive while it holds its file lock', { skip: isWindows }, async (t) => {
+  const [path, system, id] = [await folder(t), macOS(), 'the_other_id']
+  const locks = createLivenessLocks('darwin', system.open)
+  const neighbours = new SiblingProcesses(path, new TransactionGate(), locks)
+  t.teardown(() => neighbours.close())
+  await neighbours.listen()
+  // Create a socket that refuses connections, as one with a full backlog does on macOS.
+  const socket = neighbours.sockets.addressOf(id)
+  const listenAndDie = 'net.createServer().listen(process.argv[1], () => process.kill(process.pid, 9))'
+  spawnSync(process.execPath, ['--eval', listenAndDie, socket], { env: {} })
+  locks?.hold(socket)
+  const dead: string[] = []
+  neighbours.connectTo([id], { onNotice: () => undefined, onProcessDied: (each) => dead.push(each) })
+  await until(() => system.refusals + dead.length > 0)
+  t.strictSame(dead, [])
+  closeSync(system.held.get(`${socket}.lock`) as number)
+  system.held.delete(`${socket}.lock`)
+  await until(() => dead.length > 0)
+  t.strictSame(dead, [id])
+  t.ok(fstatSync(system.held.get(`${neighbours.sockets.addressOf(neighbours.id)}.lock`) as number), 'its own lock')
+  neighbours.close()
+  t.strictSame(
+    readdirSync(path).filter((name) => name.endsWith('.lock')),
+    [],
+  )
+})
 
-t.test('treats a lock as free if its file is missing or unsupported, but as held on other errors', async (t) => {
+t.test('isHeld() is false if the file is missing or locks are unsupported, and true on other errors', async (t) => {
   const socket = `${await folder(t)}/socket`
   const failing = (code: string) =>
     createLivenessLocks('darwin', () => {

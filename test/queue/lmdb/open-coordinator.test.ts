@@ -51,7 +51,7 @@ t.test('eight processes that open the directory concurrently take turns', async 
   )
 })
 
-t.test('the process with the lower id opens first, even if it asks later', async (t) => {
+t.test('of two waiting processes, the one with the lower id opens the directory first', async (t) => {
   const path = await folder(t)
   const two = [await neighbourIn(t, path), await neighbourIn(t, path)]
   const [first, second] = two.toSorted((a, b) => (a.neighbours.id < b.neighbours.id ? -1 : 1)) as [
@@ -88,7 +88,7 @@ t.test('opens the directory despite a dead process and an unresponsive one', asy
   t.equal(await neighbours.openCoordinator.runExclusive(() => 'opened'), 'opened')
 })
 
-t.test('commits resume when an opening process disconnects', async (t) => {
+t.test('commits resume if a process disconnects while it is opening the directory', async (t) => {
   const neighbour = await neighbourIn(t, await folder(t))
   const { socket, lines } = await connectTo(t, neighbour)
   socket.write('open anybody_here\n')

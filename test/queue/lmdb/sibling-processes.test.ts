@@ -3,7 +3,7 @@ import { recheckNotice } from '../../../lib/queue/embedded/notices.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
 
-t.test('two processes both poll the queue on connecting, to make up for missed notifications', async (t) => {
+t.test('when two processes connect, both recheck the queue in case they missed notifications', async (t) => {
   const neighbour = await neighbourIn(t, await folder(t))
   const { neighbours, heard } = neighbour
   const { lines, greet } = await connectTo(t, neighbour)
@@ -37,7 +37,7 @@ t.test('processes exchange notifications, and detect when the other one dies', a
   t.strictSame(one.dead, [other.neighbours.id])
 })
 
-t.test('bounds the buffer for a stalled reader, and tells it to poll once it resumes', async (t) => {
+t.test('limits the notifications buffered for a stalled process, then tells it to recheck the queue', async (t) => {
   const neighbour = await neighbourIn(t, await folder(t))
   const { neighbours, heard } = neighbour
   const { socket, lines, greet } = await connectTo(t, neighbour)

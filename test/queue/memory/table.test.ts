@@ -22,7 +22,7 @@ t.test('keeps rows sorted through thousands of random puts and removals', async 
   }
 })
 
-t.test('ranges include non-BMP keys, and stored bytes are copied rather than shared', async (t) => {
+t.test('getRange() includes keys with emoji, and stored bytes are copied rather than shared', async (t) => {
   const table = new MemoryTable()
   const bytes = Uint8Array.of(1)
   for (const name of ['\ufffd', '\u{1f600}', 'a']) table.put(['n', name], [bytes])

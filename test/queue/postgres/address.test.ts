@@ -5,7 +5,7 @@ import { getPoolConfig, isPool, poolUrl, redactUrl } from '../../../lib/queue/po
 import { getConnectTimeoutMs } from '../../../lib/queue/postgres/connection.js'
 import { openQueue } from '../../../lib/work/index.js'
 
-t.test('a displayed URL omits the credentials and the query string', async (t) => {
+t.test('redactUrl() removes the credentials and the query string', async (t) => {
   for (const [url, shown] of [
     ['postgres://me:secret@db:5432/app', 'postgres://db:5432/app'],
     ['postgresql://me:se@cr:et@[::1]/app?sslmode=verify-full', 'postgresql://[::1]/app'],
@@ -28,7 +28,7 @@ t.test('rejects a malformed URL without leaking its password', async (t) => {
   }
 })
 
-t.test("the config copied from a pool includes its hidden secrets and pg's defaults", async (t) => {
+t.test("getPoolConfig() copies a pool's password and TLS key, and applies pg.defaults", async (t) => {
   const pool = new pg.Pool({ host: 'db', database: 'app', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: 50 })
   t.match(getPoolConfig(pool), { host: 'db', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: undefined })
   t.equal(poolUrl(pool), 'postgres://db/app')
@@ -41,7 +41,7 @@ t.test("the config copied from a pool includes its hidden secrets and pg's defau
   }
 })
 
-t.test('the config copied from a pool keeps socket and auth settings, but not query_timeout', async (t) => {
+t.test('getPoolConfig() keeps socket and authentication settings, but drops query_timeout', async (t) => {
   const copied = { keepAlive: true, keepAliveInitialDelayMillis: 7, scramMaxIterations: 1e6 }
   t.match(getPoolConfig(new pg.Pool({ ...copied, query_timeout: 1 })), { ...copied, query_timeout: undefined })
 })
@@ -58,7 +58,7 @@ t.test('the connect timeout comes from the pool, URL or environment, and is alwa
   t.strictSame(limits('30'), [30_000, 9, 30_000, 2_000, 2 ** 31 - 1])
 })
 
-t.test('does not copy the config of a pool whose options contain functions', async (t) => {
+t.test("getPoolConfig() returns undefined if the pool's options contain functions", async (t) => {
   class Other extends pg.Client {}
   for (const options of [
     { password: () => 'token' },

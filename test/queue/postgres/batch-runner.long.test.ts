@@ -24,7 +24,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
   t.teardown(() => server.remove())
   const newSchema = (): TestSchema => new TestSchema(server.url)
 
-  await t.test('a job with dependencies is counted as delayed while it is being moved from the inbox', async (t) => {
+  await t.test('a dependent job is counted as delayed while it is being moved out of the inbox table', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     await tap.engine.add(job('first'))
@@ -53,7 +53,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await until(() => received.length === 3)
   })
 
-  await t.test('warns if borrowed connections cannot confirm a commit made through a client adapter', async (t) => {
+  await t.test('enqueuing through a client wrapper outside a transaction warns about loss on failover', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const client = await schema.connect()
@@ -65,7 +65,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
   })
   t.jobs = 4
 
-  t.test('128 in-flight jobs are batched into at most one statement per two jobs', async (t) => {
+  t.test('with 128 jobs in flight, batching needs at most one statement per two jobs', async (t) => {
     const [producer, worker] = await newSchema().pair(t)
     await worker.engine.consume('s', 128, (delivery) => void worker.engine.finish(delivery, success))
     let jobs = 0
@@ -82,7 +82,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.ok(producer.statements + worker.statements <= jobs / 2, `${producer.statements + worker.statements} statements`)
   })
 
-  t.test('a job whose delivery response was lost is redelivered as the same attempt', async (t) => {
+  t.test('if the response that delivers a job is lost, the job is redelivered with the same attempt', async (t) => {
     const tap = await newSchema().open(t)
     await tap.engine.add(job('a'))
     tap.loseAnswer('wants')
@@ -90,7 +90,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.match(await first(received), { token: 'a', attempt: 1 })
   })
 
-  t.test("a retried requeue does not affect the job's next delivery", async (t) => {
+  t.test("repeating requeue() after a lost response does not affect the job's next delivery", async (t) => {
     const tap = await newSchema().open(t)
     await tap.engine.add(job('a'))
     const received = await receiving(tap.engine)
@@ -106,7 +106,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     )
   })
 
-  t.test('a poll that reaches the server after timing out does not release any job', async (t) => {
+  t.test('a timed-out poll that reaches the server late does not release jobs delivered since', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     let late = ''
@@ -154,7 +154,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.equal(await heir.engine.outcome('parked'), undefined, 'only the present holder buries a job')
   })
 
-  t.test('an expired lease uses up an attempt, and marks its jobs as possible redeliveries', async (t) => {
+  t.test("when a process's lease expires, its jobs use up an attempt and are marked as redeliveries", async (t) => {
     const schema = newSchema()
     const [silent, heir] = await schema.pair(t)
     const { process } = silent.engine.notices
@@ -172,7 +172,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.equal(await heir.engine.isCurrent(delivery), false)
   })
 
-  t.test("a lock passes on when its holder's lease expires, and the holder is notified", async (t) => {
+  t.test("when a lock holder's lease expires, another process gets the lock and the holder is notified", async (t) => {
     const schema = newSchema()
     const [holder, heir] = await schema.pair(t)
     const reasons: string[] = []
@@ -193,7 +193,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.ok(await lock(other.engine))
   })
 
-  t.test("waiters still get a lock after the first one's request row is deleted", async (t) => {
+  t.test('a lock request is still granted if its row is deleted while it waits', async (t) => {
     const schema = newSchema()
     const [holder, waiter] = await schema.pair(t)
     const held = await lock(holder.engine)
@@ -204,7 +204,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await Promise.all(waits), ['held', 'held'])
   })
 
-  t.test('finishing a job unblocks more dependents than fit in one statement', async (t) => {
+  t.test('finishing a job unblocks all dependent jobs, even if that takes several statements', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     await engine.add(job('root'))
@@ -216,7 +216,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await schema.sql('select from @.nudges'), [])
   })
 
-  t.test('finishing a dependency reads only its own links, and large link sets are not batched', async (t) => {
+  t.test('statements stay small when jobs have 1,000 dependencies each', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { engine } = tap
@@ -246,7 +246,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await schema.sql(`select from @.jobs where service = 's' and state <> 'done'`), [])
   })
 
-  t.test("a job still sees its dependency's failure after that dependency has been swept", async (t) => {
+  t.test("a job still sees that its dependency failed after the dependency's row has been deleted", async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     await engine.add(job('cancelled'))
@@ -258,7 +258,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await engine.add(job('late', after('heir', 'cancelled'))), { unknown: 'cancelled' })
   })
 
-  t.test('counts, lists, value groups, rules, changes and evictions span multiple pages', async (t) => {
+  t.test('listing, counting and releasing jobs work when the rows span several pages of results', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const gone = '00000000-0000-4000-8000-000000000000'
@@ -285,7 +285,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await until(async () => (await sorted())[0]?.waiting === 8_500)
   })
 
-  t.test('12,000 held jobs are reconciled, counted, listed and evicted in groups by holder', async (t) => {
+  t.test('a process can hold 12,000 jobs, which are tracked in groups of at most 10,000', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const insert = `insert into @.jobs (token, id, due, rank, state, service, bytes, holder)
@@ -317,7 +317,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await schema.sql(`select from @.jobs where state <> 'ready'`), [])
   })
 
-  t.test('a poll releases unknown locks only within the id range that it reports', async (t) => {
+  t.test('a poll releases locks that the process no longer knows about, but only in the given id range', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { process } = tap.engine.notices
@@ -335,7 +335,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     ['failed', 'directly'],
     ['failed', 'through the inbox'],
   ] as const) {
-    t.test(`reusing a ${fate} job's key ${way} updates its many links in bounded batches`, async (t) => {
+    t.test(`reusing a ${fate} job's idempotency key ${way} updates its dependents in limited batches`, async (t) => {
       const schema = newSchema()
       const tap = await schema.open(t)
       await schema.sql(`create table @.touched (by bigint);
@@ -435,7 +435,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await Promise.all(burst)
   })
 
-  t.test('a poll also removes locks that were released just before it', async (t) => {
+  t.test('a lock is still released if the release is batched with a poll', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const released = (await lock(engine))?.release()
@@ -444,7 +444,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame(await schema.sql('select from @.locks'), [])
   })
 
-  t.test('700 concurrent lock requests are all granted, with distinct tokens', async (t) => {
+  t.test('700 concurrent requests for different locks are granted, with distinct fencing tokens', async (t) => {
     const { engine } = await newSchema().open(t)
     const request = { signal: new AbortController().signal, lost: t.fail }
     setMaxListeners(0, request.signal)
@@ -455,7 +455,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await Promise.all(held.map(async (each) => each?.release()))
   })
 
-  t.test('with an old snapshot open, scans skip finished jobs but find one that becomes ready', async (t) => {
+  t.test('a delayed job that becomes ready is delivered, even while a long transaction blocks vacuum', async (t) => {
     const schema = new TestSchema(await server.fresh())
     const tap = await schema.open(t)
     const client = await schema.connect()
@@ -477,7 +477,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     await t.resolves(until(() => received.at(-1)?.token === 'old'))
   })
 
-  t.test('a key is reusable once its outcome has expired, even before it is swept', async (t) => {
+  t.test('an idempotency key is reusable once its outcome has expired, even before the row is deleted', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const keyed = job('k', { isKeyed: true })
@@ -488,7 +488,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.equal(await engine.add(keyed), 'stored')
   })
 
-  t.test('processes that reuse the keys of dependent jobs do not deadlock', async (t) => {
+  t.test('two processes do not deadlock when they reuse the idempotency keys of interdependent jobs', async (t) => {
     const schema = newSchema()
     const taps = await schema.pair(t)
     const errors: unknown[] = []
@@ -519,7 +519,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.ok(found.every((each) => each !== undefined && bytes.equals(each)))
   })
 
-  t.test('changes() lists changed records by name, but returns undefined after a removal', async (t) => {
+  t.test('changes() returns the names of changed records, or undefined after a record is deleted', async (t) => {
     const { records } = (await newSchema().open(t)).engine
     let mark: string | undefined
     const changed = async () => {
@@ -535,7 +535,7 @@ t.test('batched statements on PostgreSQL', { skip: noPostgres ?? false }, async 
     t.strictSame([await changed(), await changed()], [undefined, []])
   })
 
-  t.test('a statement reads few pages of a large queue, even if the statistics say it is empty', async (t) => {
+  t.test('a statement reads few pages of a large jobs table, even if planner statistics say it is empty', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const received = await receiving(tap.engine, 1)

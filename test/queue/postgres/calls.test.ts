@@ -33,7 +33,7 @@ t.test('a failed statement also rejects the queued calls, but later calls succee
   t.strictSame(await Promise.all([...late, echo('good')]), ['down', 'good'])
 })
 
-t.test('groups share a batch, and are served round-robin if their calls do not fit', async (t) => {
+t.test('calls from different groups share a batch, or are sent round-robin if they are too large', async (t) => {
   const batches: string[][] = []
   const send = createBatchedFunction(async (items: string[]) => (batches.push([...items]), items))
   await Promise.all(['a1', 'b1', 'a2'].map((item) => send(item, 0, item.charAt(0))))

@@ -111,34 +111,30 @@ const restart = t.test('operations wait for a restarting server, but shutdown do
   await Promise.all(stops)
 })
 
-const outage = t.test(
-  'operations fail fast during a long outage, but wait again in the next outage',
-  options,
-  async (t) => {
-    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-    relay.target = server.port
-    const queue = await openQueue(server.url.replace(`:${server.port}`, `:${relay.port}`))
-    t.teardown(() => queue.close().then(() => server.remove()))
-    const store = queue.store('s')
-    await server.kill()
-    t.equal(await endOf(store.get('a')), 'unsent')
-    const before = relay.connections
-    t.strictSame([await endOf(store.set('a', 1)), await endOf(queue.lock('l', () => 1))], ['unsent', 'unsent'])
-    t.ok(relay.connections - before < 50, 'a wait makes a hundred tries')
-    await server.start()
-    await until(async () => (await endOf(store.get('a'))) === 'done')
+const outage = t.test('operations stop waiting during a long outage, but wait in the next one', options, async (t) => {
+  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+  relay.target = server.port
+  const queue = await openQueue(server.url.replace(`:${server.port}`, `:${relay.port}`))
+  t.teardown(() => queue.close().then(() => server.remove()))
+  const store = queue.store('s')
+  await server.kill()
+  t.equal(await endOf(store.get('a')), 'unsent')
+  const before = relay.connections
+  t.strictSame([await endOf(store.set('a', 1)), await endOf(queue.lock('l', () => 1))], ['unsent', 'unsent'])
+  t.ok(relay.connections - before < 50, 'a wait makes a hundred tries')
+  await server.start()
+  await until(async () => (await endOf(store.get('a'))) === 'done')
 
-    relay.target = await freePorts(1)
-    relay.reset()
-    const tries = relay.connections
-    const read = endOf(store.get('a'))
-    await until(() => relay.connections > tries + 5)
-    relay.target = server.port
-    t.equal(await read, 'done')
-  },
-)
+  relay.target = await freePorts(1)
+  relay.reset()
+  const tries = relay.connections
+  const read = endOf(store.get('a'))
+  await until(() => relay.connections > tries + 5)
+  relay.target = server.port
+  t.equal(await read, 'done')
+})
 
-t.test('while the server stays up', options, async (t) => {
+t.test('failures while the PostgreSQL server stays up', options, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
 
@@ -146,7 +142,7 @@ t.test('while the server stays up', options, async (t) => {
     ['a lost connection', '57P01', 'done'],
     ['another failure', undefined, 'unsent'],
   ] as const) {
-    await t.test(`after ${why}, a sent write is not retried, and queued operations are ${behind}`, async (t) => {
+    await t.test(`after ${why}, an in-flight write is not retried, and queued writes are ${behind}`, async (t) => {
       const tapped = await new TestSchema(server.url).open(t)
       const { engine } = tapped
       const store = new Queue('', engine).store('s')
@@ -192,7 +188,7 @@ t.test('while the server stays up', options, async (t) => {
 
   // Wait for the other tests, because `captureWarnings` captures warnings from the whole process.
   await Promise.all([restart, outage])
-  await t.test('a role without catalog access can open the queue and reconnect, with one warning', async (t) => {
+  await t.test('a role that cannot read the system catalogs can open the queue and reconnect', async (t) => {
     const url = await server.fresh()
     await sql(url, `create role app login password '${password}'`)
     await sql(url, `grant create on database ${new URL(url).pathname.slice(1)} to app`)

@@ -18,7 +18,7 @@ const errorOf = (call: Promise<unknown>): Promise<{ message?: string } | undefin
   )
 const refusal = { code: 'ERR_QUEUE', message: /read-only transaction/, maybeExecuted: false }
 
-t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
+t.test('with a read-only PostgreSQL server', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   let roles = 0
@@ -43,65 +43,62 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
     until(async () => refusal.message.test(String((await errorOf(write()))?.message)))
 
   for (const isBorrowed of [false, true]) {
-    await t.test(
-      `rejects every kind of write as not executed, on ${isBorrowed ? 'borrowed' : 'own'} connections`,
-      async (t) => {
-        const [role, relay] = [await newRole(), await Relay.open(t)]
-        relay.target = server.port
-        const connectionString = role.url.replace(`:${server.port}/`, `:${relay.port}/`)
-        const pool = new pg.Pool({ connectionString, ...(isBorrowed && { onConnect: () => undefined }) })
-        const queue = await openQueue(pool, { name: role.name })
-        const peer = await new Telepathine(0).start().ready()
-        const work = new Dispatcher(peer, { queue })
-        t.teardown(async () => {
-          await peer.stop({ grace: 0 })
-          await queue.close()
-          await pool.end()
-        })
-        const store = queue.store<number>('s')
-        await store.set('k', 1)
-        const token = await work.enqueue('j')
-        await work.schedule('tick', '0 3 1 1 *')
-        await role.setReadOnly(true)
-        await untilRefused(() => store.set('k', 2))
+    await t.test(`writes reject with maybeExecuted: false on ${isBorrowed ? 'borrowed' : 'own'} pools`, async (t) => {
+      const [role, relay] = [await newRole(), await Relay.open(t)]
+      relay.target = server.port
+      const connectionString = role.url.replace(`:${server.port}/`, `:${relay.port}/`)
+      const pool = new pg.Pool({ connectionString, ...(isBorrowed && { onConnect: () => undefined }) })
+      const queue = await openQueue(pool, { name: role.name })
+      const peer = await new Telepathine(0).start().ready()
+      const work = new Dispatcher(peer, { queue })
+      t.teardown(async () => {
+        await peer.stop({ grace: 0 })
+        await queue.close()
+        await pool.end()
+      })
+      const store = queue.store<number>('s')
+      await store.set('k', 1)
+      const token = await work.enqueue('j')
+      await work.schedule('tick', '0 3 1 1 *')
+      await role.setReadOnly(true)
+      await untilRefused(() => store.set('k', 2))
 
-        const client = await new TestSchema(role.url).connect()
-        await client.query('begin')
-        const writes: Record<string, () => Promise<unknown>> = {
-          set: () => store.set('k', 2),
-          update: () => store.update('k', () => 2),
-          delete: () => store.delete('k'),
-          clear: () => store.clear(),
-          lock: () => queue.lock('l', () => undefined),
-          enqueue: () => work.enqueue('j'),
-          'enqueue of a blob': () => work.enqueue('j', new Uint8Array(1 << 20)),
-          'enqueue with dedupe': () => work.enqueue('j', 1, { dedupe: 'd' }),
-          'enqueue with a client': () => work.enqueue('j', 1, { client }),
-          cancel: () => work.cancel(token),
-          pause: () => work.pause('j'),
-          limit: () => work.limit('j', 1),
-          schedule: () => work.schedule('tock', '0 3 1 1 *'),
-          unschedule: () => work.unschedule('tick'),
-          pauseSchedule: () => work.pauseSchedule('tick'),
-          runSchedule: () => work.runSchedule('tick'),
-        }
-        for (const [name, write] of Object.entries(writes)) t.match(await errorOf(write()), refusal, name)
-        await client.end()
-        t.equal(await store.get('k'), 1, 'reads go on')
+      const client = await new TestSchema(role.url).connect()
+      await client.query('begin')
+      const writes: Record<string, () => Promise<unknown>> = {
+        set: () => store.set('k', 2),
+        update: () => store.update('k', () => 2),
+        delete: () => store.delete('k'),
+        clear: () => store.clear(),
+        lock: () => queue.lock('l', () => undefined),
+        enqueue: () => work.enqueue('j'),
+        'enqueue of a blob': () => work.enqueue('j', new Uint8Array(1 << 20)),
+        'enqueue with dedupe': () => work.enqueue('j', 1, { dedupe: 'd' }),
+        'enqueue with a client': () => work.enqueue('j', 1, { client }),
+        cancel: () => work.cancel(token),
+        pause: () => work.pause('j'),
+        limit: () => work.limit('j', 1),
+        schedule: () => work.schedule('tock', '0 3 1 1 *'),
+        unschedule: () => work.unschedule('tick'),
+        pauseSchedule: () => work.pauseSchedule('tick'),
+        runSchedule: () => work.runSchedule('tick'),
+      }
+      for (const [name, write] of Object.entries(writes)) t.match(await errorOf(write()), refusal, name)
+      await client.end()
+      t.equal(await store.get('k'), 1, 'reads go on')
 
-        const [before, beganAt] = [relay.connections, performance.now()]
-        for (let n = 0; n < 200; n++) await errorOf(store.set('k', 2))
-        const allowed = 2 * (2 + (performance.now() - beganAt) / 200)
-        t.ok(relay.connections - before <= allowed, `${relay.connections - before} connections for 200 writes`)
+      const [before, beganAt] = [relay.connections, performance.now()]
+      for (let n = 0; n < 200; n++) await errorOf(store.set('k', 2))
+      const allowed = 2 * (2 + (performance.now() - beganAt) / 200)
+      t.ok(relay.connections - before <= allowed, `${relay.connections - before} connections for 200 writes`)
 
-        await role.setReadOnly(false)
-        await until(async () => (await errorOf(store.set('k', 3))) === undefined)
-        t.equal(await queue.lock('l', () => store.get('k')), 3, 'a new connection finds the primary')
-      },
-    )
+      await role.setReadOnly(false)
+      await until(async () => (await errorOf(store.set('k', 3))) === undefined)
+      t.equal(await queue.lock('l', () => store.get('k')), 3, 'a new connection finds the primary')
+    })
   }
 
-  await t.test('serves every kind of read, even while writes are being rejected', async (t) => {
+  await t.test('all reads succeed, even while concurrent writes are rejected', async (t) => {
     const role = await newRole()
     const queue = await openQueue(role.url, { name: role.name })
     const peer = await new Telepathine(0).start().ready()
@@ -148,7 +145,7 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
     }
   })
 
-  await t.test('delivers replicated outcomes to watchers, even if reading them takes several statements', async (t) => {
+  await t.test('watch() still reports new outcomes, even if reading them takes several statements', async (t) => {
     const role = await newRole()
     const engine = await open({ connectionString: role.url }, { name: role.name, keepMs: 60_000 })
     t.teardown(() => engine.close())
@@ -167,7 +164,7 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(new Set(sizes.values()), new Set([600_000]))
   })
 
-  await t.test('leaves no failed transaction open, with the 1.2.0 schema and serializable isolation', async (t) => {
+  await t.test("a rejected write leaves no failed transaction open on release 1.2.0's schema", async (t) => {
     const role = await newRole()
     const schema = `telepathine_${role.name}`
     await sql(

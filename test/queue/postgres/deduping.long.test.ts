@@ -17,7 +17,7 @@ function deduped(token: string, more: Partial<DedupedJob> = {}): DedupedJob {
 const inputsOf = (deliveries: readonly Delivery[]): string[] =>
   deliveries.map(({ bytes }) => Buffer.from(bytes).toString())
 
-t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
+t.test('job deduplication on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   const [server, released] = await Promise.all([postgres(), earlier()])
   t.teardown(() => server.remove())
 
@@ -49,7 +49,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   }
 
   for (const end of ['commit', 'rollback']) {
-    await t.test(`a transaction blocks only its own dedupe ids, until its ${end}`, async (t) => {
+    await t.test(`a transaction blocks only the jobs whose dedupe ids it uses, until its ${end}`, async (t) => {
       const { engine, tapped, begin, stage } = await setUp(t)
       await engine.deduping.add(deduped('old', { delayMs: 1 }))
       await engine.deduping.add(deduped('doomed', { id: 'doomed' }))
@@ -81,7 +81,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     })
   }
 
-  await t.test('two transactions that add the same new dedupe id are serialized, and get one token', async (t) => {
+  await t.test('two transactions that add the same new dedupe id take turns, and get the same job token', async (t) => {
     const { schema, begin, stage } = await setUp(t)
     const [one, other] = [await begin(), await begin()]
     await stage(one, deduped('one'))
@@ -91,7 +91,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await waiting, 'one')
   })
 
-  await t.test('a transaction does not lock a job that a worker took while the transaction waited', async (t) => {
+  await t.test('enqueuing a duplicate does not lock the original job if a worker has just taken it', async (t) => {
     const { schema, engine, begin, stage } = await setUp(t)
     await engine.deduping.add(deduped('taken'))
     const [worker, client] = [await begin(), await begin()]
@@ -104,7 +104,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   })
 
   for (const isNew of [true, false]) {
-    await t.test(`a job can finish during a transaction that ${isNew ? 'adds' : 'locks'} its successor`, async (t) => {
+    await t.test(`a job can finish during a transaction that ${isNew ? 'adds' : 'locks'} its duplicate`, async (t) => {
       const { engine, tapped, begin, stage } = await setUp(t)
       const received = await receiving(engine)
       await engine.deduping.add(deduped('first'))
@@ -124,7 +124,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     })
   }
 
-  await t.test('the successor of a cancelled job waits while the worker renews its lease', async (t) => {
+  await t.test("the duplicate of a cancelled job waits as long as that job's worker renews its lease", async (t) => {
     const { schema, engine } = await setUp(t)
     const holder = await schema.open(t)
     const held = await receiving(holder.engine, 1)
@@ -144,7 +144,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     await until(() => received.length === 1)
   })
 
-  await t.test('a 1.2.0 worker runs a successor only after the previous job ends, whatever its outcome', async (t) => {
+  await t.test('a worker on release 1.2.0 starts a duplicate job only after the running one has ended', async (t) => {
     const schema = new TestSchema(server.url)
     const old = await released.open({ connectionString: server.url }, { name: schema.name, keepMs: 60_000 })
     t.teardown(() => old.close())
@@ -184,7 +184,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await left(), [{ id: 'last' }, { id: 'id' }])
   })
 
-  await t.test('rejects dedupe on an old schema if the role is not allowed to upgrade it', async (t) => {
+  await t.test('the dedupe option is rejected on an old schema if the role is not allowed to upgrade it', async (t) => {
     const schema = new TestSchema(server.url)
     await schema.sql(released.schemaSql(schema.name))
     const grants = [...released.schemaSql(schema.name).matchAll(/^-- +(grant .*)<role>;$/gm)]

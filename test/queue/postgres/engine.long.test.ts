@@ -48,9 +48,12 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
   }
   const traits = { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }
   t.jobs = 4
-  t.test('satisfies the durable job contract', (t) => contract(t, newQueue, traits))
-  t.test('satisfies the job control contract', (t) => controlContract(t, newQueue))
-  if (released === undefined) t.test('satisfies the dedupe contract', async (t) => dedupeContract(t, await newQueue()))
-  t.test('satisfies the lock contract', async (t) => lockContract(t, (await newQueue()).open))
-  t.test('satisfies the value contract', async (t) => valueContract(t, (await newQueue()).open))
+  t.test('passes the contract tests for durable jobs', (t) => contract(t, newQueue, traits))
+  t.test('passes the contract tests for cancellation, pausing, rate limits and dependencies', (t) =>
+    controlContract(t, newQueue),
+  )
+  if (released === undefined)
+    t.test('passes the contract tests for deduplication', async (t) => dedupeContract(t, await newQueue()))
+  t.test('passes the contract tests for locks', async (t) => lockContract(t, (await newQueue()).open))
+  t.test('passes the contract tests for key-value storage', async (t) => valueContract(t, (await newQueue()).open))
 })

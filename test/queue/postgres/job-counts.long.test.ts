@@ -28,16 +28,18 @@ function rowsOf(plan: Plan): number {
 
 t.setTimeout(fileTimeoutMs)
 
-t.test('operator queries on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
+t.test('counting and listing jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres({ autovacuum: 'off' })
   t.teardown(() => server.remove())
-  await t.test('satisfy the on-call operations contract', async (t) => onCallContract(t, await openQueue(server.url)))
+  await t.test('the engine passes the contract tests for job inspection and cleanup', async (t) =>
+    onCallContract(t, await openQueue(server.url)),
+  )
 
   const fill = (schema: TestSchema, count: number, state: string, name: string) =>
     schema.sql(`insert into @.jobs (token, id, due, rank, state, service, bytes, outcome)
       select 't' || n, n, 4e12 + n / 8, 10, ${state}, (${name})::bytea, 'x', 'x' from generate_series(1, ${count}) n`)
 
-  await t.test('read a bounded number of rows, with both stale and fresh statistics', async (t) => {
+  await t.test('each query reads a bounded number of rows, with both stale and fresh planner statistics', async (t) => {
     const schema = new TestSchema(server.url)
     const tapped = await schema.open(t)
     const { engine } = tapped
@@ -84,7 +86,7 @@ t.test('operator queries on PostgreSQL', { skip: noPostgres ?? false }, async (t
     }
   })
 
-  await t.test('cover more job names than fit in one statement', async (t) => {
+  await t.test('the job counts are complete even if the job names do not fit in one statement', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
     await fill(schema, 2_001, "(array['ready', 'dead'])[n % 2 + 1]", "'name' || n")
@@ -92,7 +94,7 @@ t.test('operator queries on PostgreSQL', { skip: noPostgres ?? false }, async (t
     t.equal(survey.filter(({ waiting, dead = 0 }) => waiting + dead === 1).length, 2_001)
   })
 
-  await t.test('paginate large outcomes that were stored in the same millisecond', async (t) => {
+  await t.test('paging through finished jobs works for large outcomes stored in the same millisecond', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
     await fill(schema, 7, "'done'", "'s'")

@@ -60,7 +60,7 @@ t.test('process leases', { skip: noPostgres ?? false }, async (t) => {
     released.resolve()
   })
 
-  t.test("eviction releases a process's jobs even if its row has already been deleted", async (t) => {
+  t.test('evicting a dead process releases its jobs, even if its row in the processes table is gone', async (t) => {
     const schema = new TestSchema(server.url)
     const [gone, heir] = await schema.pair(t)
     const taken = deferred<unknown>()

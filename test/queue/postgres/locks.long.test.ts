@@ -3,7 +3,7 @@ import { groupEvents, functionsVersion } from '../../../lib/queue/postgres/wire.
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { TestSchema } from './fixtures/engines.js'
 
-t.test('tells a lock waiter the head of the queue and its own position', { skip: noPostgres ?? false }, async (t) => {
+t.test('a process waiting for a lock is told its position in the queue', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   const schema = new TestSchema(server.url)
   const [holder, waiter] = [await schema.open(t), await schema.open(t)]

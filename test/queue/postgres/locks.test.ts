@@ -67,7 +67,7 @@ for (const [count, reportsPlaces] of [
   [3, false],
 ] as const) {
   const where = `${count} processes${reportsPlaces ? '' : ', on an older schema'}`
-  t.test(`a lock passes on promptly with little polling, in ${where}`, async (t) => {
+  t.test(`waiters acquire a released lock promptly and with little polling (${where})`, async (t) => {
     const { clock, counts, request } = sharedLock(t, count, reportsPlaces)
     await request(200, 14)
     await clock.tickAsync(200 * 25 - clock.now)
@@ -86,7 +86,7 @@ t.test('a waiter for a long-held lock backs off to the regular poll interval', a
   t.equal(counts.tries, 10)
 })
 
-t.test('when a lock passes on slowly, only the first waiters poll more often', async (t) => {
+t.test('when each holder keeps a lock for long, only the waiters near the front poll more often', async (t) => {
   const { clock, counts, request } = sharedLock(t, 50)
   await request(50, 10_000)
   await clock.tickAsync(9_000)

@@ -38,7 +38,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     t.strictSame(await sql(url, 'select from "telepathine_Ten-1".processes'), [])
   })
 
-  await t.test('a role without the CREATE privilege can use a schema created from the printed SQL', async (t) => {
+  await t.test('a role without the CREATE privilege can use a schema created by "telepathine sql"', async (t) => {
     await sql(url, `create role plain login password '${password}'`)
     const plain = url.replace('//telepathine:', '//plain:')
     await t.rejects(openHere(plain, 'given'), {
@@ -102,7 +102,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     t.equal(stdout, 'importing\nopened\n', stderr)
   })
 
-  await t.test('a URL connection uses pg.defaults, even those that cannot be copied to a thread', async (t) => {
+  await t.test('a queue opened with a URL applies pg.defaults, even values that cannot be cloned', async (t) => {
     const { ssl } = pg.defaults
     t.teardown(() => void (pg.defaults.ssl = ssl))
     for (const given of [true, { checkServerIdentity: () => undefined }]) {
@@ -158,7 +158,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.equal(spawnSync(process.execPath, ['-e', program, url, waitForRenewals], options).status, 0)
     })
 
-    await t.test('stores a job and its blob if and only if the transaction commits', async (t) => {
+    await t.test("stores a job and its large input only if the client's transaction commits", async (t) => {
       for (const [end, expected] of [
         ['rollback', []],
         ['commit', ['small', 'x'.repeat(20)]],
@@ -174,7 +174,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       }
     })
 
-    await t.test('transactions that enqueue the same keys do not block each other', async (t) => {
+    await t.test('transactions that enqueue the same idempotency keys do not block each other', async (t) => {
       for (const each of [client, other]) await each.query('begin')
       await work.enqueue('note', 'a first', { client, key: 'a' })
       await work.enqueue('note', 'b first', { client: other, key: 'b' })
@@ -186,7 +186,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       await until(async () => (await blobs()) === 0)
     })
 
-    await t.test('supports after within a transaction, and cancel() right after the commit', async (t) => {
+    await t.test('supports job dependencies within a transaction, and cancel() right after the commit', async (t) => {
       const warnings = await captureWarnings(async () => {
         await client.query('begin')
         const first = await work.enqueue('note', 'first', { client, delay: 100 })
@@ -199,7 +199,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.strictSame([await drained(), warnings], [['first', 'second'], []])
     })
 
-    await t.test('a job still waits if its dependency is dropped as a duplicate of a later job', async (t) => {
+    await t.test('a job still waits for its dependency if that dependency is merged with a duplicate', async (t) => {
       await client.query('begin')
       const first = await work.enqueue('twin', '', { client, key: 'twin' })
       const second = await work.enqueue('note', 'second', { client, after: [first] })
@@ -211,7 +211,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.strictSame(await drained(), ['twin', 'second'])
     })
 
-    await t.test('warns about a client outside a transaction, whatever its result format', async (t) => {
+    await t.test('warns if the client is not in a transaction, whatever format its query results have', async (t) => {
       const query = (text: string, values: unknown[]) => client.query({ text, values, rowMode: 'array' })
       const clients = [
         client,
@@ -233,7 +233,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       await client.query('rollback')
     })
 
-    await t.test('fails a job, or warns, if its dependency fails and expires before the commit', async (t) => {
+    await t.test('a job fails or warns if its failed dependency is deleted before the commit', async (t) => {
       const [early, late] = [await work.enqueue('unserved', ''), await work.enqueue('unserved', '')]
       await work.cancel(early)
       const warnings = await captureWarnings(async () => {

@@ -59,7 +59,7 @@ async function cooperate(t: Test, producer: Member, worker: Member, name: string
   t.ok((await tokenOf(producer)) < (await tokenOf(worker)))
 }
 
-t.test('alongside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
+t.test('sharing a schema with release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
   const [server, first, second] = await Promise.all([postgres(), earlier(), earlier(firstWithStores)])
   t.teardown(() => server.remove())
   await sql(server.url, `create role plain login password '${password}'`)
@@ -83,7 +83,7 @@ t.test('alongside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
     ['upgraded from 1.2.0', functionsVersion, () => migrated(first.schemaSql, schemaSql)],
     ['upgraded and taken back', functionsVersion, () => migrated(second.schemaSql, schemaSql, second.schemaSql)],
   ] as const) {
-    await t.test(`both releases work fully without migration privileges in a schema ${origin}`, async (t) => {
+    await t.test(`both releases work together without permission to migrate (schema ${origin})`, async (t) => {
       const schema = await migrate()
       const warnings = await captureWarnings(async () => {
         const [ours, theirs] = [await start(t, present, plainUrl, schema), await start(t, old, plainUrl, schema)]
@@ -95,7 +95,7 @@ t.test('alongside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
     })
   }
 
-  await t.test('the owner can upgrade the schema while a 1.3.0 process is running', async (t) => {
+  await t.test('the schema owner can upgrade it while a process on release 1.3.0 is running', async (t) => {
     const schema = new TestSchema(server.url)
     const [theirs, ours] = [await start(t, old, server.url, schema), await start(t, present, server.url, schema)]
     t.equal(ours.version, functionsVersion)

@@ -6,12 +6,12 @@ import { functionsVersion } from '../../../lib/queue/postgres/wire.js'
 
 const statement = schemaSql('My-app').replaceAll(/^--.*\n/gm, '')
 
-t.test('the SQL is one statement, with nothing that looks like a placeholder, escape or comment', async (t) => {
+t.test('the schema SQL is one statement, with nothing that looks like a placeholder, escape or comment', async (t) => {
   t.match(statement.split('$migration$'), { length: 3, 0: /^do $/, 2: /^;\n$/ })
   t.equal(/[?%\\`@#]|\$[{\d]|(?<!:):\w|\{\{|--|\/\*|[^\n -~]/.exec(statement)?.[0], undefined)
 })
 
-t.test('any change to the SQL comes with a new functions version', async (t) => {
+t.test('the schema SQL does not change unless functionsVersion is increased', async (t) => {
   const hash = createHash('sha256').update(statement.replaceAll(/\s/g, '')).digest('hex').slice(0, 16)
   t.strictSame(
     [functionsVersion, hash],

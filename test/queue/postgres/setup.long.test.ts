@@ -19,7 +19,7 @@ const tokenOf = async (engine: Engine): Promise<number> => {
   return lock?.token ?? 0
 }
 
-t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
+t.test('setting up and upgrading the schema', { skip: noPostgres ?? false }, async (t) => {
   const [server, released] = await Promise.all([postgres(), earlier()])
   t.teardown(() => server.remove())
   const openAs = async (t: Test, release: typeof open, { name }: TestSchema, role = 'telepathine') => {
@@ -36,7 +36,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
     await until(async () => (await producer.outcome(`${service} 2`)) !== undefined)
   }
 
-  await t.test('can be upgraded by ten processes concurrently, alongside 1.2.0 and an open transaction', async (t) => {
+  await t.test('ten processes can upgrade the schema concurrently while release 1.2.0 is using it', async (t) => {
     const schema = new TestSchema(server.url)
     const old = await openAs(t, released.open, schema)
     const client = await schema.connect()
@@ -57,7 +57,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
     await runChain(old, engines[1] as Engine, 'to new')
   })
 
-  await t.test('shares large blobs with 1.2.0 after an upgrade', async (t) => {
+  await t.test('both release 1.2.0 and the current release can read large blobs after an upgrade', async (t) => {
     const schema = new TestSchema(server.url)
     const [old, blob] = [await openAs(t, released.open, schema), randomBytes(2 ** 22 + 1)]
     await old.putBlob('whole', blob, false)
@@ -70,7 +70,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
     await until(async () => (await schema.sql('select from @.blobs')).length === 0)
   })
 
-  await t.test('works with 1.2.0 when created by the current release', async (t) => {
+  await t.test('release 1.2.0 can use a schema that the current release created', async (t) => {
     const schema = new TestSchema(server.url)
     const present = await openAs(t, open, schema)
     const old = await openAs(t, released.open, schema)
@@ -79,7 +79,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
     t.ok((await tokenOf(old)) < (await tokenOf(present)))
   })
 
-  await t.test('stays usable by an unprivileged role, before and after the owner upgrades it', async (t) => {
+  await t.test('an unprivileged role can use the schema before and after the owner upgrades it', async (t) => {
     const schema = new TestSchema(server.url)
     await schema.sql(`create role keeper login password '${password}'; create role plain login password '${password}';
       grant create on database postgres to keeper`)
@@ -104,7 +104,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await schema.sql(forPublic), [], 'no other role gains a function')
   })
 
-  await t.test('works as an empty queue after TRUNCATE, for both running and new processes', async (t) => {
+  await t.test('the queue keeps working in running and new processes after its tables are truncated', async (t) => {
     const schema = new TestSchema(server.url)
     const engine = await openAs(t, open, schema)
     const tables = await schema.sql<{ it: string }>(`select '@.' || tablename it from pg_tables where schemaname = '@'`)
@@ -122,7 +122,7 @@ t.test("a queue's schema", { skip: noPostgres ?? false }, async (t) => {
   })
 
   for (const [writer, release] of Object.entries({ 'this release': open, '1.2.0': released.open })) {
-    await t.test(`keeps dependencies and revisions written by ${writer} valid if its sequence is reset`, async (t) => {
+    await t.test(`dependencies and revisions written by ${writer} stay valid after a sequence reset`, async (t) => {
       const schema = new TestSchema(server.url)
       const source = await openAs(t, release, schema)
       for (const token of ['a', 'b', 'c', 'first']) await source.add(job(token, { service: 'other' }))

@@ -16,84 +16,76 @@ t.jobs = 5
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
 
 for (const route of ['directly', 'through PgBouncer']) {
-  t.test(
-    `fails a commit whose wait for a missing standby is cancelled, connecting ${route}`,
-    { skip: noPgbouncer ?? false },
-    async (t) => {
-      const server = await postgres()
-      const database = route === 'directly' ? server : await pgbouncer(server)
-      const engine = await open({ connectionString: database.url }, { name: 'q', keepMs: 60_000 })
-      t.teardown(async () => {
-        await engine.close()
-        for (const each of new Set([database, server])) await each.remove()
-      })
-      const alter = async (how: string): Promise<void> => {
-        await sql(server.url, `alter system ${how}`)
-        await sql(server.url, 'select pg_reload_conf()')
-      }
-      const waiters = async (): Promise<number[]> =>
-        (await sql<{ pid: number }>(server.url, `${backends} and wait_event = 'SyncRep'`)).map(({ pid }) => pid)
-      await alter(`set client_min_messages = error`)
-      await alter(`set synchronous_standby_names = 'standby'`)
-      await until(async () => (await waiters()).length > 0)
+  t.test(`add() rejects if its standby wait is cancelled (${route})`, { skip: noPgbouncer ?? false }, async (t) => {
+    const server = await postgres()
+    const database = route === 'directly' ? server : await pgbouncer(server)
+    const engine = await open({ connectionString: database.url }, { name: 'q', keepMs: 60_000 })
+    t.teardown(async () => {
+      await engine.close()
+      for (const each of new Set([database, server])) await each.remove()
+    })
+    const alter = async (how: string): Promise<void> => {
+      await sql(server.url, `alter system ${how}`)
+      await sql(server.url, 'select pg_reload_conf()')
+    }
+    const waiters = async (): Promise<number[]> =>
+      (await sql<{ pid: number }>(server.url, `${backends} and wait_event = 'SyncRep'`)).map(({ pid }) => pid)
+    await alter(`set client_min_messages = error`)
+    await alter(`set synchronous_standby_names = 'standby'`)
+    await until(async () => (await waiters()).length > 0)
 
-      // Add the job twice. The second try finds the row from the first, and must fail too, because that row hasn't been
-      // replicated.
-      for (const attempt of ['first', 'second']) {
-        let result: unknown
-        void engine.add(job('k', { isKeyed: true })).then(
-          (added) => (result = added),
-          (error: unknown) => (result = error),
-        )
-        await until(async () => {
-          await sql(server.url, 'select pg_cancel_backend(pid) from unnest($1::integer[]) pid', [await waiters()])
-          return result !== undefined
-        })
-        t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, `${attempt} try`)
-      }
-
-      await until(async () => (await waiters()).length === 2)
-      const abandoned = await waiters()
-      await t.resolves(
-        until(async () => !(await waiters()).some((pid) => abandoned.includes(pid))),
-        'abandoned ones end',
+    // Add the job twice. The second try finds the row from the first, and must fail too, because that row hasn't been
+    // replicated.
+    for (const attempt of ['first', 'second']) {
+      let result: unknown
+      void engine.add(job('k', { isKeyed: true })).then(
+        (added) => (result = added),
+        (error: unknown) => (result = error),
       )
-      await alter('reset synchronous_standby_names')
-      await until(async () => (await engine.add(job('k', { isKeyed: true })).catch(() => undefined)) !== undefined)
-    },
-  )
+      await until(async () => {
+        await sql(server.url, 'select pg_cancel_backend(pid) from unnest($1::integer[]) pid', [await waiters()])
+        return result !== undefined
+      })
+      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, `${attempt} try`)
+    }
+
+    await until(async () => (await waiters()).length === 2)
+    const abandoned = await waiters()
+    await t.resolves(
+      until(async () => !(await waiters()).some((pid) => abandoned.includes(pid))),
+      'abandoned ones end',
+    )
+    await alter('reset synchronous_standby_names')
+    await until(async () => (await engine.add(job('k', { isKeyed: true })).catch(() => undefined)) !== undefined)
+  })
 }
 
-t.test(
-  'a client outside a transaction still reports a cancelled standby wait',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const server = await postgres()
-    const schema = new TestSchema(server.url)
-    const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
-    const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
-    const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
-    t.match(borrower.setup, { isBorrowed: true })
-    const [client, admin] = [await schema.connect(), await schema.connect()]
-    t.teardown(() =>
-      Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
-        server.remove(),
-      ),
-    )
-    const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
-    const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
-    await alter(`set synchronous_standby_names = 'standby'`)
-    await until(async () => (await cancel()).rows.length > 0)
-    for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
-      let result: unknown
-      const settle = (value: unknown): void => void (result = value)
-      void transactions?.add(client, job(name), undefined).then(settle, settle)
-      await until(() => cancel().then(() => result !== undefined))
-      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
-    }
-    await alter('reset synchronous_standby_names')
-  },
-)
+t.test('an autocommit enqueue rejects if its standby wait is cancelled', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  const schema = new TestSchema(server.url)
+  const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
+  const pool = new pg.Pool({ connectionString: server.url, onConnect: () => undefined })
+  const borrower = await openPostgres(pool, { name: schema.name, keepMs: 60_000 })
+  t.match(borrower.setup, { isBorrowed: true })
+  const [client, admin] = [await schema.connect(), await schema.connect()]
+  t.teardown(() =>
+    Promise.all([engine.close(), borrower.close().then(() => pool.end()), client.end(), admin.end()]).then(() =>
+      server.remove(),
+    ),
+  )
+  const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
+  const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
+  await alter(`set synchronous_standby_names = 'standby'`)
+  await until(async () => (await cancel()).rows.length > 0)
+  for (const [name, { transactions }] of Object.entries({ engine, borrower })) {
+    let result: unknown
+    const settle = (value: unknown): void => void (result = value)
+    void transactions?.add(client, job(name), undefined).then(settle, settle)
+    await until(() => cancel().then(() => result !== undefined))
+    t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, name)
+  }
+  await alter('reset synchronous_standby_names')
+})
 
 t.test('with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
   const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
@@ -107,7 +99,7 @@ t.test('with a limit of three connections', { skip: noPostgres ?? false }, async
   const pids = async (): Promise<number[]> => (await admin.query<{ pid: number }>(backends)).rows.map(({ pid }) => pid)
   const lease = (key: string) => engine.values.replace('entities/t/leases', key, 0, success)
 
-  await t.test('replaces silently dropped connections, and the lease connection before it times out', async (t) => {
+  await t.test('the engine replaces silently dropped connections, and terminates their sessions', async (t) => {
     await Promise.all([engine.add(job('a')), engine.depths(), engine.values.get('g', 'k')])
     const forgotten = await pids()
     relay.forget()
@@ -121,7 +113,7 @@ t.test('with a limit of three connections', { skip: noPostgres ?? false }, async
     t.strictSame([forgotten.length, (await pids()).filter((pid) => forgotten.includes(pid))], [2, []])
   })
 
-  await t.test('does not drop the connection during a slow lease statement', async (t) => {
+  await t.test('a slow write of an entity lease succeeds, and is not mistaken for a dead connection', async (t) => {
     await admin.query(`create function slow() returns trigger language plpgsql
       as $$begin perform pg_sleep(2); return null; end$$;
       create trigger slow after insert on telepathine_q.entries execute function slow()`)
@@ -131,22 +123,18 @@ t.test('with a limit of three connections', { skip: noPostgres ?? false }, async
   })
 })
 
-t.test(
-  'silently dropped connections that exhaust the connection limit are closed automatically',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-    relay.target = server.port
-    await sql(server.url, `create role few login password '${password}' connection limit 2`)
-    await sql(server.url, 'grant create on database postgres to few')
-    const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
-    const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
-    t.teardown(() => engine.close().then(() => server.remove()))
-    relay.forget()
-    await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
-    await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false))))
-  },
-)
+t.test('the engine recovers if dead connections use up its limit', { skip: noPostgres ?? false }, async (t) => {
+  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+  relay.target = server.port
+  await sql(server.url, `create role few login password '${password}' connection limit 2`)
+  await sql(server.url, 'grant create on database postgres to few')
+  const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
+  const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
+  t.teardown(() => engine.close().then(() => server.remove()))
+  relay.forget()
+  await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
+  await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false))))
+})
 
 t.test('during a database failure', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()

@@ -62,7 +62,7 @@ t.test('database drivers listed in docs/postgres.md', { skip: noPostgres ?? fals
   t.teardown(() => server.remove())
 
   for (const [name, program] of Object.entries(programs)) {
-    await t.test(`${name} runs the printed SQL, and stores a job if and only if it commits`, async (t) => {
+    await t.test(`${name} can create the schema, and a job is stored only if its transaction commits`, async (t) => {
       const line = new RegExp(`^\\| ${name} \\|[^|]*\\| \`([^\`]*)\``, 'm').exec(guide)?.[1]
       const url = await server.fresh()
       const file = join(folder, `${name}.mjs`)

@@ -55,7 +55,7 @@ t.test('rejects invalid arguments with an error code, and leaves the store uncha
   t.equal(await store.get('k'), 1)
 })
 
-t.test('the error for an engine without stores lists the engines that support them', async (t) => {
+t.test('if the engine does not support stores, the error lists the engines that do', async (t) => {
   const message = /postgres:.*file:.*memory:/
   t.throws(() => new Queue('nats://', {} as Engine).store('s'), { code: 'ERR_OPTION', message })
 })
@@ -74,7 +74,7 @@ t.test('concurrent updates of a key share a commit, and a no-op update does not 
   t.equal(changes, 2)
 })
 
-t.test('a read never reuses the response to a request that was sent before it was called', async (t) => {
+t.test('get() sends a new request instead of sharing an in-flight read, which could be stale', async (t) => {
   await using queue = await openQueue('memory:')
   let late: Promise<unknown> | undefined
   const store: ReturnType<Queue['store']> = withStores(queue, (own) => ({
@@ -117,7 +117,7 @@ t.test('limits the number and size of in-flight writes, and fails queued ones in
   t.same([results.every(({ status }) => status === 'rejected'), calls], [true, 3_509])
 })
 
-t.test('a key works again after an outage', async (t) => {
+t.test('operations on a key reject during an outage, and succeed again afterwards', async (t) => {
   await using queue = await openQueue('memory:')
   const store = queue.store<number>('s')
   queue.setFaults({ isAway: true })

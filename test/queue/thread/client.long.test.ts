@@ -57,7 +57,7 @@ t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? skipWith
     }
   })
 
-  await t.test('fails with a hint about --import if a preloaded file awaits openQueue()', async (t) => {
+  await t.test('opening fails with a hint about --import if a preloaded file awaits openQueue()', async (t) => {
     const cwd = t.testdir({
       'glue.mjs': `import { threadId } from 'node:worker_threads'
         if (threadId < 4) await ${opened()}.catch(({ message }) => console.log(message))`,

@@ -123,7 +123,7 @@ t.test('requeues a job that arrives for a consumer that failed to start', async 
   thread.failed(await thread.one('requeue'), 'ERR_QUEUE')
 })
 
-t.test('a watch reports outcomes until it is stopped, and none if it failed to start', async (t) => {
+t.test('watch() stops reporting outcomes once it is stopped, or if it fails to start', async (t) => {
   const { thread, engine } = FakeThread.engine()
   const seen: (Uint8Array | undefined)[] = []
   const watching = engine.watch('x', (outcome) => seen.push(outcome))
@@ -157,7 +157,7 @@ t.test('the thread keeps the process alive only while requests are pending', asy
   t.strictSame(await Promise.all([first, second]), [Uint8Array.of(1), true])
 })
 
-t.test('rejects pending and new requests from when the thread fails until it is replaced', async (t) => {
+t.test('rejects pending and new requests when the worker thread crashes', async (t) => {
   const { thread, engine } = FakeThread.engine()
   const pending = engine.depths()
   thread.emit('error', new Error('out of memory'))
@@ -167,7 +167,7 @@ t.test('rejects pending and new requests from when the thread fails until it is 
   await engine.close()
 })
 
-t.test('a replacement thread restores the consumers and watches of the failed one', async (t) => {
+t.test('consumers and outcome watchers are restored when a crashed worker thread is replaced', async (t) => {
   const { engine, first, next } = await FakeThread.replaced(t)
   const [received, seen]: [Delivery[], unknown[]] = [[], []]
   const all = [
@@ -218,7 +218,7 @@ t.test('a replacement thread restores the consumers and watches of the failed on
   await finishing
 })
 
-t.test('a replacement thread retries starting a consumer until it succeeds or is stopped', async (t) => {
+t.test('after a thread restart, restoring a consumer is retried until the consumer is stopped', async (t) => {
   const { engine, first, next } = await FakeThread.replaced(t)
   const consuming = engine.consume('s', 5, () => undefined)
   first.done(await first.one('consume'))
@@ -237,7 +237,7 @@ t.test('a replacement thread retries starting a consumer until it succeeds or is
   t.strictSame((await second.one('stopConsuming')).args, [request.serial])
 })
 
-t.test('a closed queue rejects all requests, and its thread is not replaced', async (t) => {
+t.test('a closed queue rejects all requests, and does not restart its worker thread', async (t) => {
   let started = 0
   const thread = new FakeThread()
   const { engine } = new ThreadClient(() => {
@@ -258,7 +258,7 @@ t.test('a closed queue rejects all requests, and its thread is not replaced', as
   t.equal(started, 1)
 })
 
-t.test('the engine exposes only the capabilities and optional methods that the thread lists', async (t) => {
+t.test('the client exposes only the optional methods that the engine in the worker thread supports', async (t) => {
   const { thread, engine } = FakeThread.engine()
   t.strictSame([Object.keys(engine.values ?? {}), engine.locks], [['get'], undefined])
   const reading = engine.values?.get('group', 'key')
@@ -267,7 +267,7 @@ t.test('the engine exposes only the capabilities and optional methods that the t
   t.strictSame([request.args, await reading], [['group', 'key'], 7])
 })
 
-t.test('a closing thread keeps the process alive until it exits, even after a late response', async (t) => {
+t.test('close() keeps the process alive until the worker thread exits, even after a late response', async (t) => {
   const { thread, engine } = FakeThread.engine()
   thread.terminate = async () => {
     thread.ref()

@@ -17,7 +17,7 @@ t.test('items sent in one event loop iteration arrive in order as a single messa
   t.strictSame(await received(), [4])
 })
 
-t.test('a small view is sent without its large backing buffer', (t) => {
+t.test('a small Uint8Array view is copied, so that its large backing buffer is not sent', (t) => {
   const large = new Uint8Array(1_000_000).fill(7)
   const part = copyBufferViews(large.subarray(10, 13))
   t.strictSame([...part], [7, 7, 7])

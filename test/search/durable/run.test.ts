@@ -82,7 +82,7 @@ const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: Durab
   leader: (history) => history.holds.splice(1),
 }
 
-t.test("flags overlapping quarantined jobs, and a healthy job that fails due to another's crash", async (t) => {
+t.test('the model detects overlapping quarantined jobs, and a job that fails because another crashed', async (t) => {
   const history = await executePlan(killing)
   const broken = (): Rule[] => checkHistory(plan.world, history).findings.map(({ rule }) => rule)
   t.strictSame(broken(), [])
@@ -98,7 +98,7 @@ t.test("flags overlapping quarantined jobs, and a healthy job that fails due to 
   t.strictSame(broken(), ['bystander'])
 })
 
-t.test('flags a job for a missed schedule time, unless the missed option allows it', async (t) => {
+t.test('a job that runs for a missed schedule time is a violation, unless the "missed" option allows it', async (t) => {
   const history = await executePlan({
     world: plan.world,
     steps: [
@@ -123,7 +123,7 @@ t.test('flags a job for a missed schedule time, unless the missed option allows 
   }
 })
 
-t.test('a valid history has no findings, and each planted bug violates its rule', async (t) => {
+t.test('a valid job history has no violations, and each injected bug violates exactly its own rule', async (t) => {
   const right = await executePlan(plan)
   t.strictSame(checkHistory(plan.world, right).findings, [])
   for (const [rule, plant] of Object.entries(planted)) {

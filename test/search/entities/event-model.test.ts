@@ -49,7 +49,7 @@ function judge(changes: Partial<typeof known>) {
   return { broken: [...broken], used: [...allowances.usedExceptions] }
 }
 
-t.test('allows an event with no state change from a replaced owner that refuses connections', async (t) => {
+t.test('an owner replaced for refusing connections may still emit an event that changes no state', async (t) => {
   t.strictSame(judge({}), { broken: [], used: ['gap:refuse'] })
   t.strictSame(judge({ later: ['missed', 3] }), { broken: [], used: [] }, 'only a run that needs it is counted')
 })
@@ -64,7 +64,7 @@ const faults: Record<string, Partial<typeof known>> = {
 }
 
 for (const [fault, changes] of Object.entries(faults)) {
-  t.test(`the model flags the gap if ${fault}`, async (t) => {
+  t.test(`a gap in an entity's events is a violation if ${fault}`, async (t) => {
     t.strictSame(judge(changes).broken, ['gap'])
   })
 }

@@ -45,7 +45,7 @@ function stuckFor(ms: number, facts: readonly Fact[], isExact = true): SearchMod
 
 for (const [name, command] of Object.entries(commands)) {
   for (const way of ['send', 'receive'] as const) {
-    t.test(`a 2 s transfer must finish within six times that, plus 15 s: ${name}, ${way}`, async (t) => {
+    t.test(`a reader must catch up within six times the transfer time plus 15 s: ${name}, ${way} limit`, async (t) => {
       const facts = await factsOf(command, way)
       const [early, late] = [stuckFor(26_999, facts), stuckFor(27_001, facts)]
       t.strictSame([early.findings, early.isCatchingUp], [[], true])
@@ -61,7 +61,7 @@ t.test('an event that is reported as missed is no longer expected to arrive', as
   t.strictSame(stuckFor(60_000, facts).findings, [])
 })
 
-t.test('the rule is waived for a peer without pulls, for real processes, and during a fault', async (t) => {
+t.test('the catch-up deadline is waived for releases without pulls, for real processes, and in a fault', async (t) => {
   const facts = await factsOf(commands.keys)
   const released = facts.map((fact) => (fact.is === 'launched' && fact.by === 2 ? { ...fact, lacksPulls: true } : fact))
   const parted = await factsOf(commands.keys, 'receive', { op: 'partition', machines: [0] })
@@ -70,7 +70,7 @@ t.test('the rule is waived for a peer without pulls, for real processes, and dur
   }
 })
 
-t.test('a low-bandwidth link justifies a false death only if a peer does not support pulls', async (t) => {
+t.test('on a low-bandwidth link, declaring a live peer dead is allowed only for releases without pulls', async (t) => {
   const facts = await factsOf(commands.keys)
   const broken = (lacksPulls: boolean): string[] => {
     const planted = facts.flatMap((fact): Fact[] => {
@@ -83,7 +83,7 @@ t.test('a low-bandwidth link justifies a false death only if a peer does not sup
   t.strictSame([broken(false), broken(true)], [['falseDeath'], []])
 })
 
-t.test('a paced writer cycles through its keys until the catchUp step stops it', async (t) => {
+t.test('a rate-limited writer cycles through its keys until the catchUp step stops it', async (t) => {
   const paced = { ...commands.keys, size: 20, count: 1_000, pace: { everyMs: 100, keys: 2 } }
   const facts = await factsOf(paced, 'send', { op: 'wait', ms: 450 })
   t.strictSame(

@@ -40,31 +40,31 @@ async function joinAfterRejection(ms: number, seeds = [1], ...later: Step[]) {
   return { facts, findings, joined: facts.find(({ is, by }) => is === 'joined' && by === 3) }
 }
 
-t.test('a peer may give up on a seed whose rejection is still in effect', async (t) => {
+t.test('a peer may give up joining if its seed was recently rejected by another peer', async (t) => {
   const { findings, joined } = await joinAfterRejection(20_000)
   t.match(joined, { isComplete: false })
   t.strictSame(findings, [])
 })
 
-t.test('a peer must not give up on a seed whose rejection has expired', async (t) => {
+t.test('a peer must not give up joining once the rejection of its seed has expired', async (t) => {
   const { facts, findings, joined } = await joinAfterRejection(31_000)
   t.match(joined, { isComplete: true })
   t.strictSame(findings, [])
   t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
 })
 
-t.test('a peer must not give up on a seed whose rejection expired well before its timeout', async (t) => {
+t.test("a peer must not give up joining if its seed's rejection expires well before the join timeout", async (t) => {
   const { facts, findings, joined } = await joinAfterRejection(28_000, [1], wait(3_000))
   t.strictSame(findings, [])
   t.match(findingsIf({ isComplete: false, at: joined!.at + 5_000 }, joined, facts), gaveUp)
 })
 
-t.test('a join raises no false alarm, however close it is to the expiry of a rejection', async (t) => {
+t.test('the model reports no false violation for a join that starts shortly before a rejection expires', async (t) => {
   for (let ms = 21_000; ms <= 25_000; ms += 250)
     t.strictSame((await joinAfterRejection(ms, [1], wait(10_000))).findings, [], `${ms} ms`)
 })
 
-t.test("a peer may give up if its seed's own seed was rejected", async (t) => {
+t.test("a peer may give up joining if its seed's own seed was recently rejected", async (t) => {
   const { facts, findings } = await joinAfterRejection(15_000, [1], start(3, [2]), wait(10_000))
   t.match(
     facts.find(({ is, by }) => is === 'joined' && by === 4),
@@ -73,7 +73,7 @@ t.test("a peer may give up if its seed's own seed was rejected", async (t) => {
   t.strictSame(findings, [])
 })
 
-t.test('a peer must not give up because of a rejected peer that is unreachable through its seeds', async (t) => {
+t.test('a peer must not give up joining because of a rejected peer that its seeds do not lead to', async (t) => {
   const { facts, joined } = await joinAfterRejection(20_000, [], wait(3_000))
   t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
 })

@@ -284,14 +284,14 @@ t.test('the model accepts a correct run', async (t) => {
   t.strictSame(broken(right), [])
 })
 
-t.test('each rule detects the bugs planted in the facts of a correct run', async (t) => {
+t.test('each rule detects the bugs that are injected into the recording of a correct run', async (t) => {
   t.strictSame(Object.keys(planted), Object.keys(rules))
   for (const [rule, plants] of Object.entries(planted)) {
     plants.forEach((plant, i) => t.ok(broken(plant(right)).includes(rule as Rule), `${rule} ${i + 1}`))
   }
 })
 
-t.test('a writer ID may move after its holder releases it, but not just because the holder died', async (t) => {
+t.test("a counter's writer ID may be reused after its holder releases it, but not after its holder dies", async (t) => {
   t.strictSame(broken(handOff(3, true)(right)), [])
   const { id } = first(right, 'id:used')
   const { at } = right.at(-1) as Fact
@@ -313,7 +313,7 @@ t.test('a rule that is waived for older releases still applies to current peers'
   t.strictSame([isBlamed(1), isBlamed(5)], [true, false])
 })
 
-t.test('the rules for a persistent fault are waived if a second fault occurs', async (t) => {
+t.test('the rules for a sustained fault are waived if a second fault occurs at the same time', async (t) => {
   const stalled = whileDeaf({ is: 'stalled', ms: 1_000 })
   for (const rule of ['deafPeer', 'healthyMembers', 'healthyWrites'] as const) {
     for (const plant of planted[rule].slice(0, 1)) t.strictSame(broken(stalled(plant(right))), [], rule)

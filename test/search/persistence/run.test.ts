@@ -8,7 +8,7 @@ import { readPlan } from '../plan-file.js'
 import { Tally } from '../tally.js'
 import { loweredPersistenceThresholds } from '../thresholds.js'
 
-t.test('fixed seeds exercise every rule and threshold, and find no violations', async (t) => {
+t.test('fixed random seeds exercise every persistence rule and threshold, and find no violations', async (t) => {
   const total = new Tally()
   for (const seed of [2, 4, 10, 27, 38, 45, 49, 58]) {
     const { findings, tally } = await run(generatePlan(seed))
@@ -23,7 +23,7 @@ t.test('fixed seeds exercise every rule and threshold, and find no violations', 
   }
 })
 
-t.test('a plan replays identically from JSON, and restores the thresholds', async (t) => {
+t.test('a plan replays identically from JSON, and the internal thresholds are restored afterwards', async (t) => {
   const before = { ...thresholds }
   const first = await run(generatePlan(38))
   const second = await run(JSON.parse(JSON.stringify(generatePlan(38))) as Plan)
@@ -31,7 +31,7 @@ t.test('a plan replays identically from JSON, and restores the thresholds', asyn
   t.strictSame(thresholds, before)
 })
 
-t.test('a value that expires during shutdown still hides its predecessor if the clock goes back', async (t) => {
+t.test('a value that expires during shutdown still hides the previous value if the clock goes back', async (t) => {
   const plan = await readPlan<Plan>(new URL('../fixtures/expiry-during-stop.json', import.meta.url))
   t.strictSame((await run(plan)).findings, [])
 })

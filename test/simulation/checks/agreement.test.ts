@@ -33,7 +33,7 @@ class Pair {
   }
 }
 
-t.test('a peer that always lags slightly behind passes', async (t) => {
+t.test('a peer that always lags slightly behind is not a violation', async (t) => {
   const pair = new Pair()
   t.strictSame(
     pair.waits(agreementTimeoutMs * 3, () => (pair.known.observer = pair.known.owner++)),
@@ -49,7 +49,7 @@ t.test('detects a peer that makes no progress while the other keeps writing', as
   )
 })
 
-t.test('the time limit runs only while the peers can reach each other', async (t) => {
+t.test('the deadline for agreement is enforced only while the peers can reach each other', async (t) => {
   const pair = new Pair()
   pair.isCut = true
   pair.known.owner = 2
@@ -59,7 +59,7 @@ t.test('the time limit runs only while the peers can reach each other', async (t
   t.strictSame(pair.waits(2_000), ['numbers agree'])
 })
 
-t.test('other peers do not need to learn what a peer knew before it restarted', async (t) => {
+t.test('state that a peer lost in a restart does not have to reach the other peers', async (t) => {
   const pair = new Pair()
   pair.known.owner = 2
   pair.waits(agreementTimeoutMs)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { CallbacksCheck } from '../../../simulation/checks/callbacks.js'
 import { CheckHarness, value } from '../fixtures/harness.js'
 
-t.test('reads that match their change notifications pass', async (t) => {
+t.test('no violation is reported if reads match the change notifications', async (t) => {
   const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer1', 'k', '2')
   c.hears(c.set('k', '1'), c.set('k', '2'), c.deleted('gone'))
@@ -21,7 +21,7 @@ t.test('reading a different, missing or deleted value after a notification is a 
   t.strictSame(c.found, [invariant, invariant, invariant])
 })
 
-t.test('a value that the owner has already replaced passes', async (t) => {
+t.test('a notification for a value that its writer has already replaced is not a violation', async (t) => {
   const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.meets()
   for (const text of ['1', '2']) c.wrote('k', text)

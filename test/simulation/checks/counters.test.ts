@@ -31,7 +31,7 @@ function harness(): Harness {
   }
 }
 
-t.test('shares that increase to the total added pass', async (t) => {
+t.test('no violation is reported if a counter share rises to the sum of its increments', async (t) => {
   const c = harness()
   c.add(2)
   c.reads({ a: 2 })
@@ -42,7 +42,7 @@ t.test('shares that increase to the total added pass', async (t) => {
   t.strictSame(c.found, [])
 })
 
-t.test('detects shares that decrease, disappear, exceed the total added or were never created', async (t) => {
+t.test('detects counter shares that decrease, disappear, are too high or were never created', async (t) => {
   for (const [shares, invariant] of [
     [{ a: 1 }, 'a counter never falls'],
     [{}, 'a counter never falls'],

@@ -16,7 +16,7 @@ function crash(c: CheckHarness<DetectionCheck>): void {
   c.checker.onEnd(c.owner, 'crashed')
 }
 
-t.test('a crash that is detected in time passes, and its detection time is recorded', async (t) => {
+t.test('a crash that is detected in time is not a violation, and its detection time is recorded', async (t) => {
   const c = harness()
   crash(c)
   c.nowMs = 1_500
@@ -37,7 +37,7 @@ t.test('a crash that is not detected in time is reported once', async (t) => {
   t.strictSame(c.found, ['crashes are detected'])
 })
 
-t.test('declaring a running peer dead again after it recovers is a second false death', async (t) => {
+t.test('a running peer that is declared dead again after it recovers adds two false positives', async (t) => {
   const c = harness()
   c.hears(failed)
   t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 1])
@@ -45,7 +45,7 @@ t.test('declaring a running peer dead again after it recovers is a second false 
   t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [2, 2])
 })
 
-t.test('a running peer that two observers declare dead is counted as one false death', async (t) => {
+t.test('two observers that declare the same running peer dead add only one false positive', async (t) => {
   const c = harness()
   const second = new FakePeer(2)
   c.checker.onNotices(second, [{ kind: 'peer:new', peer: 'peer1', incarnation: 1, metadata: new Uint8Array(0) }])

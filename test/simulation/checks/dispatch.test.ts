@@ -20,7 +20,7 @@ function harness() {
   return { check, found, time, made }
 }
 
-t.test('calls with exactly one correct outcome pass, including retried idempotent calls', async (t) => {
+t.test('no violation is reported if each call has one correct outcome, even after an idempotent retry', async (t) => {
   const { check, found, time, made } = harness()
   made(1)
   check.recordExecution(1, 'b')
@@ -46,7 +46,7 @@ t.test('calls with exactly one correct outcome pass, including retried idempoten
   t.equal(check.settled, 5)
 })
 
-t.test('a second outcome is a violation, even if only the gauges show it', async (t) => {
+t.test('a second outcome for a call is a violation, even if only the pending call count reveals it', async (t) => {
   const { check, found, made } = harness()
   made(1)
   check.recordExecution(1, 'b')
@@ -90,7 +90,7 @@ t.test('reporting maybeExecuted: false for a call that ran is a violation', asyn
   t.strictSame(found, ['errors are true', 'errors are true'])
 })
 
-t.test('a late outcome and a missing outcome are violations', async (t) => {
+t.test('a call that settles after its deadline, or never settles, is a violation', async (t) => {
   const { check, found, time, made } = harness()
   made(1)
   made(2)

@@ -12,7 +12,7 @@ function harness(...said: readonly string[]): CheckHarness {
   return made
 }
 
-t.test('in-order events pass, even with gaps that are reported as missed', async (t) => {
+t.test('events that arrive in order cause no violation, provided that gaps are reported as missed', async (t) => {
   const c = harness('1', '2', '3', '4')
   c.said('e', '5', 1_000)
   c.said('e', '6')
@@ -43,13 +43,13 @@ t.test('an event that was never published is a violation', async (t) => {
   t.strictSame(c.found, ['nothing made up', 'nothing made up'])
 })
 
-t.test('a gap that is not reported is a violation', async (t) => {
+t.test('skipping an event without reporting it as missed is a violation', async (t) => {
   const c = harness('1', '2', '3')
   c.hears(c.event('e', '1'), c.event('e', '3'))
   t.strictSame(c.found, ['missed events are reported'])
 })
 
-t.test('an expired event must be reported as missed, except by an old release or if its sender died', async (t) => {
+t.test('an expired event must be reported as missed, unless the reader is outdated or the sender died', async (t) => {
   const found = (change: (c: CheckHarness) => void): string[] => {
     const c = harness()
     c.said('e', '1', 1_000)
@@ -73,7 +73,7 @@ t.test('an expired event must be reported as missed, except by an old release or
   )
 })
 
-t.test('a restarted observer may skip events published before it rejoined', async (t) => {
+t.test('a restarted peer may skip events that were published before it rejoined', async (t) => {
   const c = harness('1')
   c.observer.epoch++
   c.checker.onStart(c.observer, 11)
@@ -87,14 +87,14 @@ t.test('a restarted observer may skip events published before it rejoined', asyn
   t.strictSame(c.found, [])
 })
 
-t.test('identical events with a reported gap pass', async (t) => {
+t.test('a reported gap in a series of identical events is not a violation', async (t) => {
   const c = harness('1', '1', '1', '2')
   c.hears({ kind: 'missed', peer: 'peer1', count: 2 }, c.event('e', '1'))
   c.hears(c.event('e', '2'))
   t.strictSame(c.found, [])
 })
 
-t.test('a gap must be reported even if the sender was forgotten in between', async (t) => {
+t.test('skipped events must be reported as missed, even if their sender was forgotten and rediscovered', async (t) => {
   const c = harness('1', '2', '3', '4')
   c.hears(c.event('e', '1'), { kind: 'peer:forgotten', peer: 'peer1' })
   c.meets()
@@ -105,7 +105,7 @@ t.test('a gap must be reported even if the sender was forgotten in between', asy
   t.strictSame(c.found, ['missed events are reported'])
 })
 
-t.test('missing a burst that exceeded maxEventBytes before the peer started is not a violation', async (t) => {
+t.test("a new peer may miss earlier events that overflowed the sender's maxEventBytes limit", async (t) => {
   const sim = new Simulation({ peers: 1, options: { maxEventBytes: 100_000 } })
   await sim.run(2_000)
   for (let i = 0; i < 200; i++) sim.peers[0]!.say('e', `${i}`.padEnd(1_000))
@@ -118,25 +118,22 @@ t.test('missing a burst that exceeded maxEventBytes before the peer started is n
 })
 
 for (const isSilent of [false, true]) {
-  t.test(
-    `losing the only event of a new sender ${isSilent ? 'silently is a' : 'with a report is no'} violation`,
-    async (t) => {
-      const sim = new Simulation({ peers: 2 })
-      const member = sim.peers[1] as unknown as Record<'announce' | 'announceIn', (...args: string[]) => boolean>
-      for (const method of isSilent ? (['announce', 'announceIn'] as const) : []) {
-        const announce = member[method].bind(member)
-        member[method] = (name, ...rest) => name.startsWith('events') || announce(name, ...rest)
-      }
-      await sim.run(3_000)
-      sim.partition([1])
-      sim.add().say('e', 1, 500)
-      await sim.run(2_000)
-      sim.heal()
-      await sim.run(10_000)
-      t.strictSame(
-        sim.violations.map(({ invariant }) => invariant),
-        isSilent ? ['missed events are reported'] : [],
-      )
-    },
-  )
+  t.test(`losing a sender's only event ${isSilent ? 'silently is a' : 'with a report is no'} violation`, async (t) => {
+    const sim = new Simulation({ peers: 2 })
+    const member = sim.peers[1] as unknown as Record<'announce' | 'announceIn', (...args: string[]) => boolean>
+    for (const method of isSilent ? (['announce', 'announceIn'] as const) : []) {
+      const announce = member[method].bind(member)
+      member[method] = (name, ...rest) => name.startsWith('events') || announce(name, ...rest)
+    }
+    await sim.run(3_000)
+    sim.partition([1])
+    sim.add().say('e', 1, 500)
+    await sim.run(2_000)
+    sim.heal()
+    await sim.run(10_000)
+    t.strictSame(
+      sim.violations.map(({ invariant }) => invariant),
+      isSilent ? ['missed events are reported'] : [],
+    )
+  })
 }

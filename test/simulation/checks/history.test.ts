@@ -8,7 +8,7 @@ function harness(): CheckHarness {
   return made
 }
 
-t.test('in-order changes pass, even if some are skipped', async (t) => {
+t.test('key changes that arrive in order cause no violation, even if some are skipped', async (t) => {
   const c = harness()
   for (const text of ['1', '2', '3']) c.wrote('k', text)
   c.wrote('k')
@@ -112,7 +112,7 @@ t.test('a key that is still readable long after its expiry is a violation', asyn
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
-t.test('a value that was written several times may stay readable until its latest expiry', async (t) => {
+t.test('a value that was written several times may stay readable until the longest of its TTLs expires', async (t) => {
   const isViolated = (writes: readonly (readonly [string, number])[]): boolean => {
     const c = harness()
     for (const [text, deadlineMs] of writes) c.wrote('k', text, deadlineMs)
@@ -174,7 +174,7 @@ t.test('a later write does not extend the TTL of a copy that was received earlie
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
-t.test('a value must expire once the observer has received a write that gave it a TTL', async (t) => {
+t.test('a value must expire once the reader has received a write that gave it a TTL', async (t) => {
   const c = harness()
   c.wrote('k', '1')
   c.wrote('k', '1', 1_000)
@@ -195,7 +195,7 @@ t.test('two writes of the same value may be reported in one batch', async (t) =>
   t.strictSame(c.found, [])
 })
 
-t.test("a TTL may start from the key's arrival only if the message was replayed", async (t) => {
+t.test("a TTL may be measured from the key's arrival only if its message could have been replayed", async (t) => {
   const isViolated = (replayedAtMs: number, readAtMs: number): boolean => {
     const c = harness()
     c.nowMs = 1_000
@@ -224,7 +224,7 @@ t.test('an unknown incarnation, or an old one that reappears, is a violation', a
   t.strictSame(c.found, ['nothing made up', 'old incarnations stay away'])
 })
 
-t.test('a value from an earlier incarnation is a violation', async (t) => {
+t.test('a value that belongs to an earlier incarnation of its writer is a violation', async (t) => {
   const c = harness()
   c.wrote('k', 'old')
   c.checker.onEnd(c.owner, 'crashed')

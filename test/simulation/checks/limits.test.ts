@@ -2,7 +2,7 @@ import t from 'tap'
 import { TrafficLimitsCheck } from '../../../simulation/checks/limits.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
-t.test('the datagram size limit applies to datagrams but not to frames', async (t) => {
+t.test('the datagram size limit does not apply to TCP frames', async (t) => {
   const c = new CheckHarness((context) => new TrafficLimitsCheck(context))
   c.checker.onSend(0, 'datagram', 'liveness', 1_400)
   c.checker.onSend(0, 'stream', 'news', 100_000)

@@ -12,7 +12,7 @@ function harness(): CheckHarness {
   return made
 }
 
-t.test('a peer may fail and recover', async (t) => {
+t.test('a peer that fails and then recovers is not a violation', async (t) => {
   const c = harness()
   c.hears(failed, start)
   t.strictSame(c.found, [])
@@ -55,7 +55,7 @@ t.test('a peer that left and returns without a new incarnation is a violation', 
   t.strictSame(again.found, [], 'a new incarnation may return')
 })
 
-t.test('a leave message that was never sent is a violation', async (t) => {
+t.test('reporting that a peer has left when it never did is a violation', async (t) => {
   const c = harness()
   c.hears(left)
   t.strictSame(c.found, ['nothing made up'])
@@ -87,7 +87,7 @@ t.test('a replayed message may make a crashed peer appear alive, but only soon a
   t.strictSame(c.found, ['the dead stay dead'])
 })
 
-t.test('two starts or two stops in a row are a violation', async (t) => {
+t.test('two consecutive peer:start or peer:stop events for the same peer are a violation', async (t) => {
   const c = harness()
   c.hears(start)
   c.hears(failed, failed)

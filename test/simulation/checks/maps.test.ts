@@ -34,7 +34,7 @@ function harness(): Harness {
   }
 }
 
-t.test('reads that are consistent with the writes pass', async (t) => {
+t.test('no violation is reported if reads are consistent with the writes', async (t) => {
   const c = harness()
   c.write()
   c.reads({ id: 1, stamp: 1 })
@@ -64,7 +64,7 @@ t.test('detects values that reappear, disappear or were never written', async (t
   t.strictSame(invented.found, ['nothing made up'])
 })
 
-t.test('detects a write that loses to an earlier write that its writer had seen', async (t) => {
+t.test('detects a write that has a lower timestamp than the value it was meant to replace', async (t) => {
   const c = harness()
   c.write({ stamp: 5 })
   c.write({ id: 2, stamp: 4 })
@@ -90,7 +90,7 @@ function losesTo(rival: Partial<MapWrite>): Harness {
   return c
 }
 
-t.test('allows and counts the loss of a value to an expired one with the same stamp', async (t) => {
+t.test('losing a value to an expired write with the same timestamp is counted, but is not a violation', async (t) => {
   const c = losesTo({})
   c.reads({ id: undefined, stamp: 5 })
   t.strictSame([c.found, c.allowed], [[], 1])
@@ -98,7 +98,7 @@ t.test('allows and counts the loss of a value to an expired one with the same st
   t.strictSame(c.found, ['deleted and replaced values stay away'], 'the value must not return')
 })
 
-t.test('detects the loss of a value to an earlier timestamp, or to a value that has not expired', async (t) => {
+t.test('losing a value to an older write, or to an expiry that is not due yet, is a violation', async (t) => {
   for (const [rival, invariant] of [
     [{ stamp: 4 }, 'a later write wins'],
     [{ stamp: 4, isDeletion: true }, 'a later write wins'],

@@ -17,7 +17,7 @@ t.test('memory that is not released is a violation', async (t) => {
   t.strictSame(found, ['memory comes back'])
 })
 
-t.test('ignores buffers that have just become garbage', async (t) => {
+t.test('buffers that have only just become unreachable are not reported as a leak', async (t) => {
   const found: string[] = []
   const memory = new MemoryLeakCheck((invariant) => void found.push(invariant))
   memory.measureBaseline()
@@ -27,7 +27,7 @@ t.test('ignores buffers that have just become garbage', async (t) => {
   t.strictSame(found, [])
 })
 
-t.test('counts retained memory, but not garbage', async (t) => {
+t.test('retained arrays are reported as a leak, but unreachable ones are not', async (t) => {
   const found: string[] = []
   const memory = new MemoryLeakCheck((invariant) => void found.push(invariant))
   memory.measureBaseline()

@@ -2,7 +2,7 @@ import t from 'tap'
 import { PresenceCheck } from '../../../simulation/checks/presence.js'
 import { FakePeer } from '../fixtures/harness.js'
 
-t.test('joins and leaves must alternate, and refer to a tracked entry', async (t) => {
+t.test('join and leave events must alternate, and must refer to an entry that was really added', async (t) => {
   const found: string[] = []
   const check = new PresenceCheck((invariant, peers) => found.push(`${invariant} ${peers.join()}`))
   const [first, second] = [new FakePeer(0), new FakePeer(1)]

@@ -8,7 +8,7 @@ function harness(): CheckHarness {
   return made
 }
 
-t.test('increasing versions pass, including after a reset and in a new incarnation', async (t) => {
+t.test('increasing versions cause no violation, and neither does a log reset or a new incarnation', async (t) => {
   const c = harness()
   for (const [incarnation, gcVersion, maxVersion] of [
     [1, 0, 1],
@@ -47,7 +47,7 @@ t.test('versions may reset after the peer is forgotten or the observer restarts'
   t.strictSame(c.found, [])
 })
 
-t.test('a missing key below the known version is a violation', async (t) => {
+t.test('a key that is missing although the reader has reached its version is a violation', async (t) => {
   const c = harness()
   c.owner.sees('peer1', { maxVersion: 3 })
   c.owner.has('peer1', 'a', '1', 2)
@@ -62,7 +62,7 @@ t.test('a missing key below the known version is a violation', async (t) => {
   t.ok(c.found.includes('no gaps'))
 })
 
-t.test("a version higher than the owner's is a violation", async (t) => {
+t.test("a reader whose version of a log is ahead of the writer's is a violation", async (t) => {
   const c = harness()
   c.owner.sees('peer1', { maxVersion: 3 })
   c.observer.sees('peer1', { maxVersion: 4 })

@@ -13,7 +13,7 @@ function cluster(count: number, seed = 1): { world: World; peers: BarePeer[] } {
   return { world, peers }
 }
 
-t.test('bare peers join, exchange keys and events, and leave', async (t) => {
+t.test('protocol-only peers join, exchange keys and events, and leave', async (t) => {
   const { world, peers } = cluster(4)
   const [a, b, c] = peers as [BarePeer, BarePeer, BarePeer]
   const heard: string[] = []
@@ -53,7 +53,7 @@ t.test('a peer that restarts with an earlier clock replaces its old incarnation'
   t.strictSame(world.checker.violations, [])
 })
 
-t.test('a joining peer catches up with an owner that constantly deletes keys', async (t) => {
+t.test('a joining peer catches up with a writer that constantly deletes keys', async (t) => {
   const world = new World({ seed: 1, checks: standardChecks, conditions: { latencyMs: [50, 60] } })
   const config = { ...defaultConfig, tombstoneGraceMs: 5_000 }
   const [owner, newcomer] = [[], [peerNameForIndex(0)]].map((seeds) => new BarePeer(world, seeds, config)) as [
@@ -80,7 +80,7 @@ t.test('a joining peer catches up with an owner that constantly deletes keys', a
   t.strictSame(world.checker.violations, [])
 })
 
-t.test('the trace depends only on the seed', async (t) => {
+t.test('the simulation trace depends only on the random seed', async (t) => {
   const trace = (seed: number): string => String(cluster(5, seed).world.trace)
   t.equal(trace(1), trace(1))
   t.not(trace(1), trace(2))
@@ -97,7 +97,7 @@ t.test('an exception while handling a message is a violation, and stops the peer
   t.match(world.checker.violations, [{ invariant: 'nothing throws', peers: [a.name], found: /planted/ }])
 })
 
-t.test('a timer that is still pending after leaving is a violation', async (t) => {
+t.test('a timer that is still pending after its peer has left is a violation', async (t) => {
   const { world, peers } = cluster(2)
   const [a, b] = peers as [BarePeer, BarePeer]
   a.leave()

@@ -5,7 +5,7 @@ import { hasPassed, formatReplayCommand } from '../../../simulation/scenarios/sh
 import { defaultSettings } from '../fixtures/settings.js'
 
 for (let seed = 101; seed <= 120; seed++) {
-  t.test(`chaos passes with seed ${seed} and all step kinds enabled`, async (t) => {
+  t.test(`the chaos scenario passes with seed ${seed} and every kind of action and fault enabled`, async (t) => {
     const settings = { ...defaultSettings, seed, peers: undefined }
     const outcome = await chaos.run(settings, () => {})
     t.strictSame(

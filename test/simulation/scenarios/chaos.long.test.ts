@@ -8,7 +8,7 @@ import { defaultSettings } from '../fixtures/settings.js'
 const seeds = [2, 5, 7, 9, 16, 20, 1020, 1130, 1164, 1172, 2012, 3054, 3057, 5051, 10501]
 
 for (const seed of seeds) {
-  t.test(`chaos passes with seed ${seed}`, async (t) => {
+  t.test(`the chaos scenario passes with regression seed ${seed}`, async (t) => {
     const settings = { ...defaultSettings, seed, without: ['stranger'] }
     const outcome = await chaos.run(settings, () => {})
     t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(chaos, settings, 'npm run simulate --'))
@@ -29,7 +29,7 @@ const runs: readonly (readonly [Scenario, number, number?])[] = [
 ]
 
 for (const [scenario, seed, peers] of runs) {
-  t.test(`${scenario.name} passes with seed ${seed} and all step kinds enabled`, async (t) => {
+  t.test(`the ${scenario.name} scenario passes with seed ${seed} and all actions and faults enabled`, async (t) => {
     const settings = { ...defaultSettings, seed, peers }
     const outcome = await scenario.run(settings, () => {})
     t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(scenario, settings, 'npm run simulate --'))

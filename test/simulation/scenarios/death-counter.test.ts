@@ -19,7 +19,7 @@ async function isolate(sim: Simulation, index: number): Promise<void> {
   await sim.run(10_000)
 }
 
-t.test('counts each recovery of the faulty peer as a flap, and records when it was first dropped', async (t) => {
+t.test('counts each recovery of the faulty peer as a flap, and records when it was first declared dead', async (t) => {
   const { sim, drops } = await counted()
   await isolate(sim, 0)
   await isolate(sim, 0)

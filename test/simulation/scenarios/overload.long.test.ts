@@ -1,7 +1,7 @@
 import t from 'tap'
 import { overload } from '../../../simulation/scenarios/overload.js'
 
-t.test('without packet loss, the reported traffic per new byte matches the bytes actually sent', async (t) => {
+t.test('without packet loss, the reported traffic overhead matches the bytes that were actually sent', async (t) => {
   const [peers, seconds, valueBytes] = [3, 2, 1_000]
   const { figures } = overload.run({ seed: 1, peers, seconds, loss: 0 }, () => {})
   const sentBytes =

@@ -34,13 +34,13 @@ t.test('maps, counters and presence lists keep their guarantees under random fau
   }
 })
 
-t.test('a run that hits the known issue with equal timestamps counts it, and passes', async (t) => {
+t.test('a run passes if it loses a write to the known equal-timestamp issue, and the loss is counted', async (t) => {
   const { isConverged, violations, figures } = await run(1099)
   t.strictSame([isConverged, violations], [true, []])
   t.ok(Number(figures.equalStampLosses) > 0)
 })
 
-t.test('detects a planted bug in which a write ignores the timestamp of the value it replaces', async (t) => {
+t.test('detects an injected bug in which a write ignores the timestamp of the value it replaces', async (t) => {
   const { write } = HybridLogicalClock.prototype
   plant(t, HybridLogicalClock.prototype, 'write', function (this: HybridLogicalClock, bytes: Uint8Array) {
     write.call(this, bytes)
@@ -48,12 +48,12 @@ t.test('detects a planted bug in which a write ignores the timestamp of the valu
   t.ok(await isViolated('a later write wins'))
 })
 
-t.test('detects a planted bug in which map entries and counter shares are never repaired', async (t) => {
+t.test('detects an injected bug in which map entries and counter shares are never repaired', async (t) => {
   plant(t, TableRepairReceiver.prototype, 'enqueue', () => undefined)
   for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
 })
 
-t.test('detects a planted bug in which presence lists ignore deletions', async (t) => {
+t.test('detects an injected bug in which presence lists ignore deletions', async (t) => {
   const { handleNotices } = PresenceTracker.prototype
   plant(t, PresenceTracker.prototype, 'notices', function (this: PresenceTracker, batch: readonly Notice[]) {
     handleNotices.call(

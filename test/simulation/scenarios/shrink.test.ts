@@ -20,7 +20,7 @@ const scenario: Scenario = {
   },
 }
 
-t.test('shrink disables irrelevant step kinds, and finds the fewest steps that still fail', async (t) => {
+t.test('shrink() disables irrelevant kinds of step, and finds the fewest steps that still fail', async (t) => {
   const least = await shrink(scenario, asked, () => {})
   t.equal(least.steps, 40)
   t.notOk(least.without.includes('pause'))

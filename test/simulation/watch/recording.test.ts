@@ -12,7 +12,7 @@ const count = (labels: readonly string[], label: string): number => labels.filte
 const isNear = (a: number, b: unknown): boolean => Math.abs(a - Number(b)) < 0.002
 
 for (const { name } of choices.filter(({ options }) => options.includes('watch'))) {
-  t.test(`recording ${name} does not change its metrics or trace`, async (t) => {
+  t.test(`recording the ${name} scenario does not change its metrics or trace`, async (t) => {
     const settings = { peers: 5, loss: 0.2, times: 2, seconds: 5 }
     t.strictSame((await recorded(name, settings)).outcome, await outcomeOf(name, settings))
   })
@@ -27,7 +27,7 @@ t.test('rejects a scenario that has no recorder', async (t) => {
   t.throws(() => new Recording('idle'), /scenario must be one of converge, crash, partition, join, got idle/)
 })
 
-t.test('converge shows the slowest update, and traces one lost message to its repair', async (t) => {
+t.test('the converge animation shows the slowest update, and follows the repair of one lost message', async (t) => {
   const { film, outcome } = await recorded('converge', { peers: 16, loss: 0.3, times: 10, seed: 2 })
   t.ok(isNear(film.changes.at(-1)?.atMs ?? 0, outcome.figures.maxMs))
   const named = film.arrows.filter(({ label }) => label !== undefined && label !== 'lost')
@@ -56,19 +56,19 @@ t.test('converge shows the slowest update, and traces one lost message to its re
   t.match(textOf(film), `All have it: ${byBroadcast.length} by broadcast, ${15 - byBroadcast.length} by anti-entropy.`)
 })
 
-long('converge ends at the last repair, even if a duplicate arrives later over TCP', async (t) => {
+long('the converge animation ends at the last repair, even if a duplicate arrives later over TCP', async (t) => {
   const { film, outcome } = await recorded('converge', { peers: 12, loss: 0.5, seed: 2 })
   t.ok(isNear(endOf(film), outcome.figures.maxMs))
   t.match(textOf(film), /So far: \d+ of \d+ datagrams lost/)
 })
 
-t.test('converge shows no repair without packet loss', async (t) => {
+t.test('the converge animation shows no anti-entropy repair if there is no packet loss', async (t) => {
   const { film } = await recorded('converge', { peers: 5, loss: 0, times: 2 })
   t.equal(count(labelsAt(film, endOf(film)), 'by broadcast'), 4)
   t.match(textOf(film), /0 of 8 datagrams lost.*\nAll have it by broadcast/)
 })
 
-t.test("crash shows the observers' phi rising, then the suspicion and the death", async (t) => {
+t.test('the crash animation shows phi rising until the peer is suspected and then declared dead', async (t) => {
   const { film, outcome } = await recorded('crash', { peers: 8, loss: 0, times: 1, pausing: 0 })
   t.ok(isNear(endOf(film), outcome.figures.detectMaxMs))
   t.equal(count(labelsAt(film, 0), 'observer'), 4)
@@ -79,7 +79,7 @@ t.test("crash shows the observers' phi rising, then the suspicion and the death"
   t.match(textOf(film), /falls silent[^]*rises[^]*suspects[^]*observers agree[^]*declares it dead[^]*Every survivor/)
 })
 
-t.test('partition shows the two sides separately, and counts the keys exchanged after healing', async (t) => {
+t.test('the partition animation shows both sides, and counts the keys exchanged after the network heals', async (t) => {
   const { film, outcome } = await recorded('partition', { peers: 6, seconds: 6 })
   t.strictSame(film.groups, [
     [0, 3],
@@ -92,7 +92,7 @@ t.test('partition shows the two sides separately, and counts the keys exchanged 
   t.match(textOf(film), /splits[^]*suspects[^]*declares[^]*heals[^]*gets through[^]*All agree/)
 })
 
-t.test('join shows key transfer and discovery at the times given in the report', async (t) => {
+t.test('the join animation shows the initial sync and peer discovery at the times given in the report', async (t) => {
   const { film, outcome } = await recorded('join', { peers: 8, times: 1 })
   const complete = film.captions.find(({ text }) => text.includes('has all 80 keys'))
   t.ok(isNear(complete?.atMs ?? 0, outcome.figures.knowsAllMaxMs))

@@ -57,7 +57,7 @@ t.test("the lower of the two machines' limits determines the throughput", async 
 })
 
 for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as const).entries()) {
-  t.test(`datagrams overtake and delay a transfer, and are dropped beyond a 50 ms queue: ${name}`, async (t) => {
+  t.test(`with ${name}, datagrams take priority over a transfer, and are dropped once 50 ms are queued`, async (t) => {
     const { world, network, a, b } = connected()
     network.throttle(index, { [name]: rate })
     sendSegments(a, b, 100)
@@ -70,7 +70,7 @@ for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as 
   })
 }
 
-t.test('a small frame overtakes a large one, except for the two chunks already written', async (t) => {
+t.test('a small frame overtakes a large one, after waiting for the two chunks that are already written', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 1_000)
@@ -81,7 +81,7 @@ t.test('a small frame overtakes a large one, except for the two chunks already w
   t.strictSame(times(b), [950, 10_010])
 })
 
-t.test('on a throttled link, the kernel buffers one chunk, and drained fires as the backlog clears', async (t) => {
+t.test('a throttled link buffers one chunk in the kernel, and emits drained as the backlog clears', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 200)
@@ -90,7 +90,7 @@ t.test('on a throttled link, the kernel buffers one chunk, and drained fires as 
   t.strictSame([sizes(a), times(a), times(b)], [['drained'], [1_410], [2_000]])
 })
 
-t.test('heal() releases queued frames in order', async (t) => {
+t.test('heal() removes the bandwidth limits, and the queued frames arrive in order', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   network.throttle(1, { receiveBytesPerSecond: rate })
@@ -103,7 +103,7 @@ t.test('heal() releases queued frames in order', async (t) => {
   t.strictSame(times(b), [95, 95], 'also the segment that was queued')
 })
 
-t.test('an omitted limit stays unchanged, and Infinity removes a limit', async (t) => {
+t.test('throttle() keeps a limit that is not specified, and removes a limit that is set to Infinity', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: rate })
   network.throttle(0, { receiveBytesPerSecond: Infinity })
@@ -126,7 +126,7 @@ t.test('frames keep their order and their rate limit after a cut link is restore
   t.equal((times(b)[2] ?? 0) - (times(b)[0] ?? 0), 500)
 })
 
-t.test('closing a connection delivers its queued frames first, but a silent crash loses them', async (t) => {
+t.test('queued frames are delivered when a connection closes, but lost when the host crashes silently', async (t) => {
   const { world, network, a, b, c } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   sendSegments(a, b, 10)

@@ -47,7 +47,7 @@ t.test('clock skew affects the wall clock only', async (t) => {
   t.equal(right.wall() - clock.wall(), 3_600_000)
 })
 
-t.test('a stalled event loop runs overdue timers first, then input, then immediates', async (t) => {
+t.test('after a stall, the event loop runs overdue timers first, then I/O callbacks, then immediates', async (t) => {
   const { world, machine: stalled, clock } = machine()
   const ran: string[] = []
   const input = { run: () => void (stalled.defers('input', input) || ran.push(`input at ${clock.now()}`)) }
@@ -64,7 +64,7 @@ t.test('a stalled event loop runs overdue timers first, then input, then immedia
   t.strictSame(ran, ['timer at 100', 'input at 100', 'soon at 100', 'soon after it'])
 })
 
-t.test('a shorter stall does not cut a longer one short', async (t) => {
+t.test('a short stall does not end a longer stall that is already in progress', async (t) => {
   const { world, machine: stalled, clock } = machine()
   const ran: number[] = []
   stalled.pause(100)

@@ -67,7 +67,7 @@ t.test('a synchronously written file survives a crash', async (t) => {
   t.strictSame(texts, ['safe'])
 })
 
-t.test('a crash may undo any creations, renames and removals since the last directory sync', async (t) => {
+t.test('a crash may undo any file creation, rename or removal since the last directory sync', async (t) => {
   const namesAfter = (syncs: boolean): Promise<string[]> =>
     outcomes(async (host) => {
       await host.save('old', '1')
@@ -126,7 +126,7 @@ t.test('each machine and each path has its own files', async (t) => {
   t.strictSame(await host.finish(host.machine.boot().simulated.directory('other').list()), [])
 })
 
-t.test("disk randomness depends on the seed, but does not consume the world's random numbers", async (t) => {
+t.test("uniqueId() depends on the seed, but does not advance the simulation's random number generator", async (t) => {
   const host = new Host(7)
   const id = host.directory.uniqueId()
   t.match(id, /^[0-9a-f]{16}$/)

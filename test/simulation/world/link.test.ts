@@ -138,7 +138,7 @@ t.test('a stalled receiver causes a backlog, and the sender is notified when it 
   t.equal(a.transport.traffic.dropped, 8, 'frames beyond the limit are dropped')
 })
 
-t.test('frames in flight still arrive after close(), but later ones do not', async (t) => {
+t.test('frames that were sent before close() still arrive, but later ones do not', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   a.transport.sendFrame(b.machine.name, [bytes('x')])

@@ -10,7 +10,7 @@ import { long } from '../../fixtures/long.js'
 /** Length of the header: magic, version, kind, cluster tag, and the sender with its incarnation. */
 const headBytes = 32
 
-t.test('peers reject noise, corrupted messages and other clusters, and ignore replayed messages', async (t) => {
+t.test('peers reject random, corrupted and wrong-cluster messages, and ignore replayed ones', async (t) => {
   const world = new World({ seed: 1, checks: standardChecks })
   const peers = Array.from({ length: 4 }, (_, i) => new BarePeer(world, i === 0 ? [] : [peerNameForIndex(0)]))
   for (const peer of peers) peer.start()

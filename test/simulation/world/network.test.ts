@@ -70,7 +70,7 @@ t.test('a link can block only datagrams or only streams', async (t) => {
   t.strictSame(b.events.slice(2), [`datagram ${a.machine.name} datagram`])
 })
 
-t.test('a partition separates the groups, and unlisted peers form an additional group', async (t) => {
+t.test('partition() separates the given groups, and all remaining peers form one additional group', async (t) => {
   const { world, hosts: five } = hosts(5)
   world.network.partition([0, 1], [2])
   for (const from of five) {
@@ -99,7 +99,7 @@ t.test('clog() delays messages for the given duration', async (t) => {
   t.equal(b.events.length, 3)
 })
 
-t.test('heal() and mend() unblock a clogged link', async (t) => {
+t.test('heal() and mend() remove the delay that clog() added to a link', async (t) => {
   const { world, hosts: two } = hosts(2)
   const [a, b] = pair(two)
   const releases = [() => world.network.heal(), () => world.network.mend(0, 1)]
@@ -135,7 +135,7 @@ t.test('a datagram above the size limit is dropped', async (t) => {
   t.strictSame(b.events, [`datagram ${a.machine.name} 1400 bytes`])
 })
 
-t.test('an MTU drops oversized datagrams in one direction, counting headers, but not frames', async (t) => {
+t.test('an MTU drops oversized datagrams (including headers) in one direction, but not TCP frames', async (t) => {
   const { world, hosts: two } = hosts(2, { latencyMs: [1, 1] })
   const [a, b] = pair(two)
   world.network.link(0, 1, { mtu: 1_280 })

@@ -14,7 +14,7 @@ function order(queue: SendQueue): number[] {
   return sizes
 }
 
-t.test('single-chunk frames overtake larger ones, and each kind stays in order', async (t) => {
+t.test('frames that fit in one chunk overtake larger frames, but both groups keep their own order', async (t) => {
   t.strictSame(order(queueOf([1_000_000, 65_537, 65_536, 1])), [65_536, 1, 1_000_000, 65_537])
 })
 
@@ -22,13 +22,13 @@ t.test('a large frame that is already fully written is not overtaken', async (t)
   t.strictSame(order(queueOf([100_000, 1])), [100_000, 1])
 })
 
-t.test('a large frame sends one chunk after every 256 KiB of small frames', async (t) => {
+t.test('one chunk of a large frame is sent after every 256 KiB of small frames', async (t) => {
   const small = Array.from({ length: 20 }, () => 65_536)
   // Two of the large frame's four chunks are written before the small frames are added.
   t.equal(order(queueOf([250_000, ...small])).indexOf(250_000), 8)
 })
 
-t.test('clear() counts each frame once, and the next frame starts at its first byte', async (t) => {
+t.test('clear() returns the number of dropped frames, and a frame that is added later is sent in full', async (t) => {
   const queue = queueOf([1, 1_000_000, 2, 100_000])
   t.equal(queue.clear(), 4)
   queue.add(new Uint8Array(70_000))

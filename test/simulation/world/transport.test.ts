@@ -1,7 +1,7 @@
 import t from 'tap'
 import { bytes, hosts, type TestHost } from '../fixtures/wire.js'
 
-t.test('dialling a hostname picks any one machine that accepts, and keeps using it', async (t) => {
+t.test('dialling a hostname connects to one of its reachable machines, and reuses that connection', async (t) => {
   const reached = new Set<number>()
   for (let seed = 1; seed <= 10; seed++) {
     const { world, hosts: all } = hosts(4, {}, seed)
@@ -23,7 +23,7 @@ t.test('dialling a hostname picks any one machine that accepts, and keeps using 
   t.strictSame(reached, new Set([2, 3]))
 })
 
-t.test('dialling a hostname fails if it resolves to the local machine, or if no machine accepts', async (t) => {
+t.test('dialling a hostname fails if it resolves only to the local machine or to crashed machines', async (t) => {
   const { world, hosts: all } = hosts(3)
   const [a, b, c] = all as [TestHost, TestHost, TestHost]
   b.machine.crash(false)

@@ -11,7 +11,7 @@ import { until } from '../../fixtures/until.js'
 import { captureWarnings } from '../../fixtures/warnings.js'
 import { cluster, heard, know, type Member } from '../fixtures/cluster.js'
 
-t.test('in a cluster with a 1.1.0 server, clients recover only between current servers', async (t) => {
+t.test('sessions are recovered between current servers, but not to or from a 1.1.0 server', async (t) => {
   const connectionStateRecovery = { maxDisconnectionDuration: 60_000 }
   const [a, b] = (await cluster(t, 2, { server: { connectionStateRecovery } })) as [Member, Member]
   const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)

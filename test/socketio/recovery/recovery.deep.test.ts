@@ -131,7 +131,7 @@ t.test('200 clients receive each packet once and in order during a rolling deplo
   t.equal(site.clients.filter((runs) => runs.flat().length === total).length, 200, `clients with all ${total} packets`)
 })
 
-t.test("after a SIGKILL, each client either has every packet or is told that it didn't recover", async (t) => {
+t.test('after a server is killed, each client either gets every packet or is told that recovery failed', async (t) => {
   const site = await new Site(t).start()
   const victim = any(site.live)
   site.live.delete(victim)
@@ -140,7 +140,7 @@ t.test("after a SIGKILL, each client either has every packet or is told that it 
   t.ok(site.recovered > 0 && site.refused > 0, `${site.recovered} recoveries, ${site.refused} refusals`)
 })
 
-t.test("after a 40 s pause, each client either has every packet or is told that it didn't recover", async (t) => {
+t.test('after a server stalls for 40 s, each client gets every packet or is told that recovery failed', async (t) => {
   const site = await new Site(t).start()
   const { child } = any(site.live).script
   child.kill('SIGSTOP')

@@ -20,7 +20,7 @@ async function setup(options: Options = {}): Promise<Setup> {
 const lasting = (ms: number): Options => ({ connectionStateRecovery: { maxDisconnectionDuration: ms } })
 const outcome = ({ recovered, got }: VirtualClient): unknown[] | false => recovered && got
 
-t.test("a recovered session that is then deliberately disconnected can't recover on another server", async (t) => {
+t.test("after socket.disconnect(), a previously recovered session can't be recovered on another server", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.drop(client)
   t.ok((await cluster.connect(a, client)).recovered)
@@ -32,7 +32,7 @@ t.test("a recovered session that is then deliberately disconnected can't recover
   t.strictSame([client.recovered, client.got, checks], [false, [0], 1])
 })
 
-t.test('only one server gets a session that several request concurrently', async (t) => {
+t.test('if a client reconnects to several servers concurrently, only one of them recovers its session', async (t) => {
   const [cluster, client, ...servers] = await setup()
   await cluster.drop(client)
   servers[0].io.emit('news', 1)
@@ -58,7 +58,7 @@ t.test('disconnectSockets, socketsJoin and socketsLeave apply to an offline clie
   t.equal(outcome(await cluster.connect(b, client)), false)
 })
 
-t.test('disconnectSockets reaches a session at any point during its move to another server', async (t) => {
+t.test('disconnectSockets() applies to a session even while it is moving to another server', async (t) => {
   const [cluster, client, a, b, c] = await setup()
   cluster.sim.network.set({ latencyMs: [1, 3] })
   for (let ms = 0; ms < 12; ms++) {
@@ -75,7 +75,7 @@ t.test('disconnectSockets reaches a session at any point during its move to anot
   }
 })
 
-t.test("a client doesn't recover while its session's holder is unreachable", async (t) => {
+t.test("a client doesn't recover while the server that stores its session is unreachable", async (t) => {
   const [cluster, client, , b] = await setup()
   await cluster.drop(client)
   cluster.sim.partition([0], [1, 2])
@@ -83,7 +83,7 @@ t.test("a client doesn't recover while its session's holder is unreachable", asy
   t.strictSame([client.isConnected, client.recovered], [true, false])
 })
 
-t.test('a replay uses the room membership and packet contents from the time of each emit', async (t) => {
+t.test('missed packets are replayed with the contents and room membership they had when emitted', async (t) => {
   const [cluster, client, a, b] = await setup()
   a.io.to('blue').emit('news', 'before the join')
   a.io.to('red').emit('news', 'before the leave')
@@ -97,7 +97,7 @@ t.test('a replay uses the room membership and packet contents from the time of e
   t.strictSame(outcome(await cluster.connect(a, client)), [0, 'before the leave', { n: 1 }, { n: 2 }, 'local'])
 })
 
-t.test('a replay delivers the same data that a connected client receives', async (t) => {
+t.test('a recovered client receives the same data as a client that stayed connected', async (t) => {
   const [cluster, client, a, b] = await setup()
   const connected = await cluster.connect(a)
   await cluster.drop(client)
@@ -105,7 +105,7 @@ t.test('a replay delivers the same data that a connected client receives', async
   t.strictSame(outcome(await cluster.connect(b, client)), connected.read().got)
 })
 
-t.test('a replay includes packets from a server that has recovery disabled', async (t) => {
+t.test('a recovered client receives missed packets from a server that has recovery disabled', async (t) => {
   const [cluster, client, , b] = await setup()
   const emitter = cluster.add({ connectionStateRecovery: undefined as never })
   await cluster.sim.run(1_000)
@@ -126,7 +126,7 @@ t.test('packets that are sent while a middleware runs reach the recovered client
   t.strictSame(outcome(await cluster.connect(b, client)), [0, 1, 2, 3])
 })
 
-t.test("a client that may have buffered part of a replay doesn't recover", async (t) => {
+t.test("a client that disconnects partway through receiving its missed packets can't recover again", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.drop(client)
   a.io.emit('news', 1)
@@ -144,7 +144,7 @@ t.test('a client can recover before its server has detected the disconnect', asy
   t.equal(a.io.sockets.sockets.size, 0)
 })
 
-t.test('a client recovers after being idle, but only within maxDisconnectionDuration', async (t) => {
+t.test('a client can recover after a long idle period, but not after maxDisconnectionDuration offline', async (t) => {
   const [cluster, client, a, b] = await setup({ ...lasting(1_000), pingInterval: 500, pingTimeout: 500 })
   await cluster.sim.run(11_000)
   await cluster.drop(client)
@@ -161,7 +161,7 @@ t.test("a client recovers on a server that hasn't discovered the others yet", as
   t.strictSame(outcome(await cluster.connect(cluster.add(), client)), [0, 1])
 })
 
-t.test('each server that closes or stops hands off its sessions to another', async (t) => {
+t.test('a server hands off its sessions to another server when it closes or its peer stops', async (t) => {
   const [cluster, client, a, b, c] = await setup()
   client.socket.data = { name: 'x' }
   a.io.emit('news', 1)
@@ -176,7 +176,7 @@ t.test('each server that closes or stops hands off its sessions to another', asy
 })
 
 for (const count of [2, 4]) {
-  t.test(`a session can move through ${count} servers that never knew one of its senders`, async (t) => {
+  t.test(`a session with packets from a departed server is recovered on ${count} new servers in turn`, async (t) => {
     const [cluster, client, a, b, c] = await setup()
     b.io.emit('news', 1)
     for (const { io, peer } of [b, c]) await cluster.finish(io.close().then(() => peer.stop()))
@@ -199,7 +199,7 @@ for (const count of [2, 4]) {
   })
 }
 
-t.test('a server that missed packets drops the affected sessions and connections', async (t) => {
+t.test('a server that missed packets discards the affected sessions and closes their connections', async (t) => {
   const [cluster, away, a, b] = await setup()
   const staying = await cluster.connect(a)
   const other = await cluster.connect(b)
@@ -216,7 +216,7 @@ t.test('a server that missed packets drops the affected sessions and connections
   t.strictSame(outcome(await cluster.connect(a, other)), [0, 1], 'another holder has the packet')
 })
 
-t.test("missing a packet addressed to one of the sender's own sockets isn't treated as a gap", async (t) => {
+t.test("a stalled server keeps its sessions if it only missed a packet for another server's socket", async (t) => {
   const [cluster, staying, a, b] = await setup()
   const own = await cluster.connect(b)
   b.io.emit('news', 1)
@@ -236,7 +236,7 @@ t.test("missing a packet addressed to one of the sender's own sockets isn't trea
   t.equal(staying.read().got.at(-1), 3, 'a socket in the room of another still gets its packets')
 })
 
-t.test("a server that missed every packet from a sender doesn't recover the session", async (t) => {
+t.test("a server can't recover a session if a sender joined, emitted and died while it was stalled", async (t) => {
   const [cluster, client, a] = await setup()
   await cluster.drop(client)
   cluster.sim.pause(0, 20_000)
@@ -250,7 +250,7 @@ t.test("a server that missed every packet from a sender doesn't recover the sess
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
-t.test("a server closes connections that missed a dead sender's last packets", async (t) => {
+t.test('a server closes its connections if it missed the last packets from a server that has died', async (t) => {
   const [cluster, client, , b] = await setup()
   cluster.sim.pause(0, 40_000)
   await cluster.sim.run(38_000)
@@ -273,7 +273,7 @@ t.test('an expired session is garbage collected', async (t) => {
   t.ok(cluster)
 })
 
-t.test("doesn't hand off sessions to a server that can't accept clients", async (t) => {
+t.test("a closing server doesn't hand off its sessions to a server that can't accept clients", async (t) => {
   const [cluster, client, a, b] = await setup()
   const script = new Server({ connectionStateRecovery: {}, adapter: createAdapter(cluster.sim.add()) })
   await cluster.sim.run(1_000)
@@ -284,7 +284,7 @@ t.test("doesn't hand off sessions to a server that can't accept clients", async 
   t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
 })
 
-t.test('hands off sessions if io.close() is called right after peer.stop()', async (t) => {
+t.test('a server hands off its sessions even if io.close() is called right after peer.stop()', async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.sim.run(1_000)
   await cluster.finish(Promise.all([a.peer.stop(), a.io.close()]))
@@ -292,7 +292,7 @@ t.test('hands off sessions if io.close() is called right after peer.stop()', asy
   t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
 })
 
-t.test("a server whose peer stopped while other servers kept running doesn't recover sessions", async (t) => {
+t.test("a server doesn't recover sessions after its peer has stopped if other servers are still running", async (t) => {
   const [cluster, client, a, b] = await setup()
   await cluster.finish(a.peer.stop())
   b.io.emit('news', 1)
@@ -300,7 +300,7 @@ t.test("a server whose peer stopped while other servers kept running doesn't rec
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
-t.test('a lone server still recovers sessions after its peer has stopped', async (t) => {
+t.test('the only server in a cluster still recovers sessions after its peer has stopped', async (t) => {
   const cluster = new VirtualCluster(1)
   const server = cluster.servers[0]!
   await cluster.sim.run(3_000)
@@ -310,7 +310,7 @@ t.test('a lone server still recovers sessions after its peer has stopped', async
   t.ok((await cluster.connect(server, client)).recovered)
 })
 
-t.test("a new server closes a recovered connection that missed a partitioned sender's first packet", async (t) => {
+t.test('a new server closes a recovered connection on learning that it missed a packet in a partition', async (t) => {
   const [cluster, client, , , c] = await setup()
   await cluster.drop(client)
   cluster.sim.partition([0, 1], [2])
@@ -325,7 +325,7 @@ t.test("a new server closes a recovered connection that missed a partitioned sen
   t.equal(outcome(await cluster.connect(fresh, client)), false)
 })
 
-t.test('packets are transferred once for all clients that reconnect together', async (t) => {
+t.test('missed packets are transferred between servers only once when many clients reconnect together', async (t) => {
   const [cluster, , a, b] = await setup()
   const clients: VirtualClient[] = []
   for (let i = 0; i < 30; i++) clients.push(await cluster.connect(a))
@@ -341,7 +341,7 @@ t.test('packets are transferred once for all clients that reconnect together', a
   t.ok(received() - before < 200_000, `${received() - before} bytes`)
 })
 
-t.test('spreads the replays over several event loop iterations when many clients reconnect together', async (t) => {
+t.test('when many clients reconnect together, their recovery spans several event loop iterations', async (t) => {
   const [cluster, , a] = await setup()
   cluster.sim.network.set({ latencyMs: [1, 3] })
   const clients = Array.from({ length: 120 }, () => new VirtualClient())
@@ -394,7 +394,7 @@ t.test("packets emitted while a peer restarts reach other servers' clients, whic
   t.strictSame([client.read().got, client.isConnected, client.isOpen], [[0, 1, 2], true, true])
 })
 
-t.test("a session that wasn't handed off at shutdown doesn't recover right after the restart", async (t) => {
+t.test("a session left on a server while its peer was stopped can't be recovered right after a restart", async (t) => {
   for (const isAway of [false, true]) {
     const [cluster, client, a, b] = await setup()
     await cluster.finish(a.peer.stop())
@@ -423,7 +423,7 @@ t.test("a client recovers on a server whose peer just restarted and hasn't reach
   t.strictSame(outcome(client.read()), [0, 1])
 })
 
-t.test('a lone server hands off its sessions to a server whose peer has just joined', async (t) => {
+t.test('the only server in a cluster hands off its sessions to a server whose peer has just joined', async (t) => {
   const cluster = new VirtualCluster(1)
   await cluster.sim.run(3_000)
   const old = cluster.servers[0]!

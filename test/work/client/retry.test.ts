@@ -18,13 +18,13 @@ const newHistory = (idempotent = false): AttemptHistory => ({
 })
 const refused = (why: RejectionReason): AttemptFailure => ({ kind: 'refused', why, retryAfterMs: 1 })
 
-t.test('retries a call twice on other workers when it is rejected as busy', async (t) => {
+t.test('retries a call on other workers up to twice when workers reject it as busy', async (t) => {
   const history = newHistory()
   const steps = [1, 2, 3].map(() => decideRetry(refused(RejectionReason.busy), history, new RetryBudget()))
   t.strictSame(steps, ['elsewhere', 'elsewhere', 'settle'])
 })
 
-t.test('retries a call that never started a limited number of times, even if it is not idempotent', async (t) => {
+t.test('a call that never started is retried a limited number of times, even if it is not idempotent', async (t) => {
   for (const failure of [
     refused(RejectionReason.draining),
     refused(RejectionReason.unknown),
@@ -37,7 +37,7 @@ t.test('retries a call that never started a limited number of times, even if it 
   }
 })
 
-t.test('makes up to three attempts at a lost call, but only if it is idempotent and has no output', async (t) => {
+t.test('a call whose worker is lost gets up to three attempts if it is idempotent and sent no output', async (t) => {
   const budget = new RetryBudget()
   const lost = { kind: 'lost' } as const
   t.equal(decideRetry(lost, newHistory(), budget), 'settle')
@@ -79,7 +79,7 @@ t.test('the retry budget allows retries for 20% of calls, and none while most wo
   t.ok(budget.trySpend())
 })
 
-t.test('the retry delay is random between 0 and 50 ms, and its range doubles after another loss', async (t) => {
+t.test('the retry delay is random, up to 50 ms for the first retry and up to 100 ms for the second', async (t) => {
   const random = seededRandom(1)
   for (const [losses, mostMs] of [
     [1, 50],

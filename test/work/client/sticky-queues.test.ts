@@ -35,7 +35,7 @@ async function workshop(options: ServeOptions = {}, takesMs = 20, seed = 1) {
   return { crew, apply, owner, order, workers, withdraw: withdraws[owner - 2]! }
 }
 
-t.test('handler errors and timeouts do not move a key to another worker', async (t) => {
+t.test('handler errors and timeouts do not move a routing key or idempotency key to another worker', async (t) => {
   const { crew, apply, order } = await workshop()
   const owners = () => crew.value(Promise.all(upTo(30).map((n) => apply(n, { select: { key: `room ${n}` } }))))
   const charges = () => crew.value(Promise.all(upTo(30).map((n) => apply(100 + n, { key: `invoice ${n}` }))))
@@ -91,7 +91,7 @@ seeded("preserves each caller's call order when two callers compete for a busy w
   t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were refused`)
 })
 
-t.test('a rejected call fails with ERR_BUSY if the worker accepted a later call with the same key', async (t) => {
+t.test('a call rejected as busy is not retried if the worker accepted a later call with its routing key', async (t) => {
   const crew = await Crew.of(3, { latencyMs: [10, 10] })
   const begun: string[] = []
   for (const worker of [1, 2]) {
@@ -128,7 +128,7 @@ t.test('calls with the same routing key run concurrently while the worker has fr
   t.ok(tookMs < 25, `${tookMs} ms`)
 })
 
-t.test('a waiting call fails without running on timeout, abort or shutdown', async (t) => {
+t.test('a call waiting for a busy worker fails without running on a timeout, an abort or a shutdown', async (t) => {
   const { crew, apply, order } = await workshop({ concurrency: 1, queue: 0 }, 5_000)
   const controller = new AbortController()
   const [, late, aborted, stopped] = [{}, { timeout: 700 }, { signal: controller.signal }, {}].map((more, n) =>
@@ -143,7 +143,7 @@ t.test('a waiting call fails without running on timeout, abort or shutdown', asy
   t.strictSame([order(), crew.work(0).stats.pending], [[0], 0])
 })
 
-t.test('a call with a routing key fails with ERR_BUSY if its explicit target is at capacity', async (t) => {
+t.test('a call with a routing key and a target fails with ERR_BUSY if that worker is at capacity', async (t) => {
   const { crew, apply, owner } = await workshop({ concurrency: 1, queue: 0 })
   const [, second] = upTo(2).map((n) => crew.watch(apply(n, { ...byKey, target: crew.name(owner) })))
   t.equal((await crew.error(second!)).code, 'ERR_BUSY')
@@ -174,7 +174,7 @@ t.test('retries an interrupted idempotent call on the same worker if that worker
   t.equal(await crew.value(call), owner)
 })
 
-t.test('runs every call of a burst in order when the inputs span several frames', async (t) => {
+t.test('a burst of calls with one routing key runs in order even if the inputs span several frames', async (t) => {
   const { crew, apply, order } = await workshop({ concurrency: 2, queue: 2 }, 0.01)
   const calls = upTo(200).map((n) => crew.watch(apply(n, byKey, 0, new Uint8Array(20_000))))
   for (const call of calls) await crew.settles(call)

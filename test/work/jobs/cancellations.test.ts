@@ -13,7 +13,7 @@ t.test('a canceled job stays canceled when its worker dies', async (t) => {
   t.strictSame(await crew.work(0).queues(), [])
 })
 
-t.test('canceling or timing out a job closes its idle or endless iterator and frees its slot', async (t) => {
+t.test('canceling or timing out a job closes the iterator that its handler returned and frees its slot', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   let closed = 0
   const silent = { [Symbol.asyncIterator]: () => ({ next: forEver, return: () => closed++ }) }
@@ -67,7 +67,7 @@ t.test('reports the outcome of a canceled job only after its handler has finishe
   t.strictSame(events, ['tidied', 'the job was cancelled', 'the job was cancelled'])
 })
 
-t.test('the result of cancel() always matches the outcome, despite queue latency and crashes', async (t) => {
+t.test('cancel() returns true only if the job ends up canceled, despite queue latency and crashes', async (t) => {
   const { crew, sim, queue, restart } = await queuedCrew(2)
   const work = crew.work(0)
   const serve = (): unknown =>

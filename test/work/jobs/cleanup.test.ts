@@ -17,7 +17,7 @@ async function withDead(t: Test, count: number, url = 'memory:') {
   return { queue, work }
 }
 
-t.test('discardAll() rejects an invalid before option without discarding anything', async (t) => {
+t.test('discardAll() rejects an invalid "before" option without discarding anything', async (t) => {
   const { work } = await withDead(t, 1)
   const texts = ['', 'yesterday', '7d', '2999', '2999-02-30', '2999-01-01T08:00', '2999-01-01T25:00Z', '1/2/2999']
   const others = [undefined, null, NaN, Infinity, 0, -1, 86_400_000, 2e9, 2e15, new Date(NaN), true, [], {}]
@@ -47,7 +47,7 @@ long('discardAll() does not report maybeExecuted: false if it fails after the fi
   t.strictSame([error.code, error.maybeExecuted], ['ERR_QUEUE', undefined])
 })
 
-long('a dry run reports truncation, and discardAll() is not truncated without pagination support', async (t) => {
+long('discardAll() counts at most 10,000 jobs in a dry run, but discards all even without pagination', async (t) => {
   const { queue, work } = await withDead(t, 10_001, `file:${await folder(t)}`)
   t.strictSame(await work.discardAll('mail', { dryRun: true }), { count: 10_000, isCut: true })
   Object.defineProperty(queue.engine, 'lists', { value: undefined })

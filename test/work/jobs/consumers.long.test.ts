@@ -14,7 +14,7 @@ t.jobs = 2
 for (const { version, commit } of mixedClusterReleases) {
   for (const engine of ['file', 'nats'] as const) {
     const skip = engine === 'nats' && (missing('nats-server') ?? false)
-    t.test(`a ${version} worker runs dependencies and other jobs from a ${engine} queue`, { skip }, async (t) => {
+    t.test(`a worker on release ${version} runs jobs that have dependents (${engine} queue)`, { skip }, async (t) => {
       const server = engine === 'nats' ? await nats() : undefined
       if (server !== undefined) t.teardown(() => server.remove())
       const url = server?.url ?? `file://${await folder(t)}`

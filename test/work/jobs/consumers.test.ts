@@ -14,7 +14,7 @@ function mostInASecond(times: readonly number[]): number {
   return Math.max(...times.map((from) => times.filter((time) => time >= from && time < from + 1_000).length))
 }
 
-t.test('rate-limited jobs start by priority and lose no attempts when their worker crashes', async (t) => {
+t.test("rate-limited jobs start in priority order, and a crash does not use up waiting jobs' attempts", async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const work = crew.work(0)
   const begun: unknown[] = []
@@ -31,7 +31,7 @@ t.test('rate-limited jobs start by priority and lose no attempts when their work
   t.match(await work.queues(), [{ waiting: 296, running: 0, dead: 0 }])
 })
 
-t.test('a job waiting for a slot or a dependency loses no attempt when its worker crashes', async (t) => {
+t.test('a worker crash does not use up an attempt of a job that is waiting for a slot or a dependency', async (t) => {
   const { crew, sim, queue, restart } = await queuedCrew(2)
   const work = crew.work(0)
   const first = await work.enqueue('first')
@@ -53,7 +53,7 @@ t.test('a job waiting for a slot or a dependency loses no attempt when its worke
 })
 
 for (const callMs of [10, 150]) {
-  t.test(`rate-limited jobs reach their rate while direct calls of ${callMs} ms fill all slots`, async (t) => {
+  t.test(`rate-limited jobs run at the full rate while direct calls of ${callMs} ms fill all slots`, async (t) => {
     const { crew, sim } = await queuedCrew(1)
     const work = crew.work(0)
     let [jobs, calls] = [0, 0]
@@ -140,7 +140,7 @@ t.test('a job starts as soon as its last dependency finishes, however long it ha
   t.equal(times.length, 4)
 })
 
-t.test('reusing a key does not affect jobs that depend on the earlier job with that key', async (t) => {
+t.test('reusing an idempotency key does not affect jobs that depend on the earlier job with that key', async (t) => {
   const { crew, sim } = await queuedCrew(1, { keep: 1_000 })
   const work = crew.work(0)
   const withdraw = work.serve('nightly', () => undefined, { durable: true })
@@ -166,7 +166,7 @@ t.test('an unknown dependency is treated as done, with a warning', async (t) => 
   t.match(warned, [/^the after option of "orphan" names the unknown job x{24}, which is treated as done/])
 })
 
-long('warns about each canceled dependency that expires just as its dependent job is enqueued', async (t) => {
+long('enqueue() warns about each canceled dependency whose outcome has just expired', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
   const cancelled = await enqueueAll(2, () => work.enqueue('charge'))
@@ -181,7 +181,7 @@ long('warns about each canceled dependency that expires just as its dependent jo
   )
 })
 
-t.test('emit() rejects after shutdown abandons the job, without causing an unhandled rejection', async (t) => {
+t.test('call.emit() rejects after shutdown abandons the job, without causing an unhandled rejection', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const [producer, worker] = [crew.work(0), crew.work(1)]
   const started = deferred<Call>()

@@ -93,7 +93,7 @@ t.test('a synchronous handler keeps its job while it blocks the event loop', asy
   )
 })
 
-t.test('a job that kills its worker in each attempt becomes a dead letter', async (t) => {
+t.test('a job becomes a dead letter if every attempt kills its worker process', async (t) => {
   const url = `file://${await folder(t)}`
   const { peer, work } = await peerWith(t, await openQueue(url))
   const token = await work.enqueue('suicide', '', { attempts: 2 })
@@ -107,7 +107,7 @@ t.test('a job that kills its worker in each attempt becomes a dead letter', asyn
   t.match(await work.dead('suicide'), [{ token, attempts: 2, error: { code: 'ERR_PEER_LOST' } }])
 })
 
-t.test('a job that arrives after its service was withdrawn goes to another worker', async (t) => {
+t.test('a job delivered to a worker that has withdrawn the service goes to another worker', async (t) => {
   const { open } = memoryQueue()
   const [one, two] = [await open(), await open()]
   const engine = faulty(one, new Faults(1), { isQuiet: true })

@@ -24,7 +24,7 @@ function doubtful(): Queue {
   return new Queue('doubtful', engine)
 }
 
-t.test('a possible redelivery does not start while a live peer is running the job', async (t) => {
+t.test('a redelivered job does not start while another live peer is still running it', async (t) => {
   const { open } = memoryQueue()
   const [one, two] = [await open(), await open()]
   const faults = new Faults(1)
@@ -80,7 +80,7 @@ t.test('only one peer starts a job that is redelivered to two peers at the same 
   t.equal(begun.length, 1)
 })
 
-t.test('a joining peer does not start a possible redelivery until it has reached the cluster', async (t) => {
+t.test('a joining peer does not start a possibly redelivered job until it has reached the cluster', async (t) => {
   const crew = await Crew.of(1, { queue: doubtful() })
   const late = crew.sim.add()
   crew.sim.partition([0], [1])
@@ -97,7 +97,7 @@ t.test('a joining peer does not start a possible redelivery until it has reached
   t.equal(begun, 1)
 })
 
-long('a live peer that fails to say whether it is running a job is assumed to be running it', async (t) => {
+long('a redelivered job does not start until every live peer confirms that it is not running the job', async (t) => {
   const { open } = memoryQueue()
   const faults = new Faults(1)
   const b = await peerWith(t, new Queue('again', faulty(await open(), faults, { isQuiet: true })))
@@ -174,7 +174,7 @@ t.test('a job fails cleanly no matter what value its handler throws', async (t) 
   t.ok((await work.queues()).every(({ running, dead }) => running === 0 && dead === 1))
 })
 
-t.test('a job fails with ERR_HANDLER if the engine rejects its result', async (t) => {
+t.test('a job fails with ERR_HANDLER if the engine cannot store its result', async (t) => {
   const queue = await openQueue('memory:')
   const finish = async (): Promise<void> => {
     throw new RangeError('not that')
@@ -255,7 +255,7 @@ t.test('stops retrying engine operations when the queue is closed', async (t) =>
   t.equal(tries, before)
 })
 
-t.test('an unresponsive engine delays withdrawal and shutdown only for a limited time', async (t) => {
+t.test('an unresponsive engine delays service withdrawal and shutdown only for a limited time', async (t) => {
   const { crew, engine, work } = await crewWith()
   const withdraw = work.serve('mute', () => new Promise(() => undefined), { durable: true, concurrency: 1 })
   work.serve('stop', () => new Promise(() => undefined), { durable: true })
@@ -267,7 +267,7 @@ t.test('an unresponsive engine delays withdrawal and shutdown only for a limited
   await crew.settles(work.stop({ grace: 0 }), 5_200)
 })
 
-t.test('a service is withdrawn immediately while its engine is unreachable', async (t) => {
+t.test('withdrawing a service completes immediately if the queue engine is unreachable', async (t) => {
   const { crew, engine, work } = await crewWith()
   let isAway = true
   let takes = 0
@@ -304,7 +304,7 @@ t.test('a job that expires while waiting for a slot never starts', async (t) => 
   t.strictSame(begun, ['first', 'next'])
 })
 
-t.test('a blob is deleted when no job refers to it, and kept while a job might', async (t) => {
+t.test('a large job input is deleted from storage only when no job can still refer to it', async (t) => {
   const { crew, engine, work } = await crewWith()
   const large = 'x'.repeat(300_000)
   await work.enqueue('none', large, { key: 'k' })
@@ -348,7 +348,7 @@ t.test('a handler can enqueue jobs while its dispatcher is shutting down', async
   await t.rejects(work.enqueue('mail'), { code: 'ERR_STOPPED' })
 })
 
-t.test('using a queue throws ERR_BUSY while the peer is still closing it', async (t) => {
+t.test('attaching a queue or serving jobs throws ERR_BUSY while the peer is still closing its queue', async (t) => {
   const { crew, work } = await crewWith()
   const other = new Dispatcher(crew.peer(0))
   work.serve('slow', () => crew.sleep(0, 400), { durable: true })
@@ -374,7 +374,7 @@ t.test('an abort signal cancels outcome() while a large result is being read', a
   await t.rejects(work.outcome(await work.enqueue('large'), { signal: reading.signal }), { code: 'ERR_ABORTED' })
 })
 
-t.test('an invalid option is rejected with its name, the allowed values and the given value', async (t) => {
+t.test('the error for an invalid option names the option, the allowed values and the given value', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const bad: [object, RegExp][] = [
     [{ attempts: 0 }, /^attempts must be an integer from 1 to 1000, got 0$/],
@@ -410,7 +410,7 @@ t.test('an invalid option is rejected with its name, the allowed values and the 
   t.throws(() => new Dispatcher(peer, { queue: another }), { code: 'ERR_BUSY' })
 })
 
-t.test('an engine without dedupe rejects the option and lists the engines that support it', async (t) => {
+t.test('if an engine does not support dedupe, enqueue() rejects and lists the engines that do', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   await using queue = await openQueue('memory:')
@@ -428,7 +428,7 @@ t.test('using jobs without a queue fails with an error that explains how to open
   t.equal(work.hasQueue, false)
 })
 
-t.test('a job loses no attempt when its nested call fails because the peer is shutting down', async (t) => {
+t.test('a job does not use up an attempt if one of its calls fails because the peer is shutting down', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   let calls = 0
   work.serve('inner', () => new Promise(() => void calls++))
@@ -441,7 +441,7 @@ t.test('a job loses no attempt when its nested call fails because the peer is sh
   t.equal(await work.outcome(token), 1)
 })
 
-t.test('outcome() errors set maybeExecuted if the job may have started', async (t) => {
+t.test('errors from outcome() set maybeExecuted if the job may have started', async (t) => {
   const { crew, work } = await crewWith()
   const maybe = async (token: string, options = {}): Promise<unknown> => {
     const { code, maybeExecuted } = await crew.error(work.outcome(token, options))
@@ -459,7 +459,7 @@ t.test('outcome() errors set maybeExecuted if the job may have started', async (
   t.match(waits.error, { code: 'ERR_STOPPED', maybeExecuted: true })
 })
 
-t.test('jobs() omits running jobs with the same name from another queue', async (t) => {
+t.test('jobs() does not list running jobs that have the same name but belong to another queue', async (t) => {
   const first = await peerWith(t, await openQueue('memory:'))
   const second = await peerWith(t, await openQueue('memory:'), [first.peer.name])
   await until(() => first.peer.livePeers().length === 1)
@@ -486,7 +486,7 @@ t.test('jobs() omits running jobs with the same name from another queue', async 
   }
 })
 
-t.test('a worker that is still at capacity after pause() and resume() leaves new jobs to others', async (t) => {
+t.test('a worker that is still at capacity after pause() and resume() leaves new jobs to other workers', async (t) => {
   const { open } = memoryQueue()
   const first = await peerWith(t, await open())
   const second = await peerWith(t, await open(), [first.peer.name])

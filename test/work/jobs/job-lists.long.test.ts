@@ -2,7 +2,7 @@ import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 
-t.test('a bounded page stops scanning delayed jobs of other names, and the next page continues', async (t) => {
+t.test('with bounded: true, jobs() limits its scan of delayed jobs, and the next page resumes it', async (t) => {
   const { work } = await peerWith(t, await openQueue(`file:${await folder(t)}`))
   await Promise.all(Array.from({ length: 20_001 }, () => work.enqueue('many', 1, { delay: 3_600_000 })))
   const token = await work.enqueue('few', 1, { delay: 7_200_000 })

@@ -22,7 +22,7 @@ async function setUp() {
   return { add, peer, work, withdraw, warnings }
 }
 
-t.test('warns once for each enqueued job name that the process serves without durable: true', async (t) => {
+t.test('warns once per job name if a process enqueues jobs that it serves without durable: true', async (t) => {
   const { work, warnings } = await setUp()
   work.serve('sms', String)
   const enqueue = () => Promise.all(['mail', 'mail', 'sms'].map((name) => work.enqueue(name)))
@@ -30,19 +30,19 @@ t.test('warns once for each enqueued job name that the process serves without du
   t.strictSame(await warnings(enqueue), [])
 })
 
-t.test('scheduled jobs also trigger the durable: true warning', async (t) => {
+t.test('scheduled jobs also trigger the warning about a missing durable: true', async (t) => {
   const { work, warnings } = await setUp()
   t.equal((await warnings(() => work.schedule('mail', 1_000))).length, 1)
 })
 
 for (const options of [{}, { grace: 1_000 }]) {
-  t.test(`a script that calls stop(${JSON.stringify(options)}) immediately isn't warned`, async (t) => {
+  t.test(`there is no warning if a script calls stop(${JSON.stringify(options)}) right after enqueueing`, async (t) => {
     const { peer, work, warnings } = await setUp()
     t.strictSame(await warnings(() => work.enqueue('mail').then(() => peer.stop(options))), [])
   })
 }
 
-t.test("there is no warning about a name that the process doesn't serve", async (t) => {
+t.test('there is no warning about a job name that the process does not serve', async (t) => {
   const { work, warnings } = await setUp()
   t.strictSame(await warnings(() => work.enqueue('other')), [])
 })
@@ -73,7 +73,7 @@ t.test('there is no warning if the process starts to consume the jobs itself', a
   t.strictSame(await warnings(run), [])
 })
 
-t.test('a delayed job is checked once it is due, and does not suppress the warning for other jobs', async (t) => {
+t.test('a delayed job triggers the warning only once it is due, and does not suppress it for other jobs', async (t) => {
   const { work, warnings } = await setUp()
   work.serve('sms', String)
   t.strictSame(
@@ -84,7 +84,7 @@ t.test('a delayed job is checked once it is due, and does not suppress the warni
   t.match(await warnings(async () => undefined), { length: 1, 0: /"sms"/ })
 })
 
-t.test('there is no warning if a worker outside the cluster has a backlog or runs the delayed job', async (t) => {
+t.test('there is no warning if a worker outside the cluster is backlogged or picks up a delayed job', async (t) => {
   const { add, work, warnings } = await setUp()
   const outside = (await add()).work
   outside.serve('mail', forEver, { durable: true, concurrency: 1 })
@@ -98,7 +98,7 @@ t.test('there is no warning if a worker outside the cluster has a backlog or run
   t.strictSame(await warnings(run), [])
 })
 
-t.test('a paused name or a canceled job causes no warning, and does not suppress a later one', async (t) => {
+t.test('a paused or canceled job causes no warning, and does not suppress a later warning', async (t) => {
   const { work, warnings } = await setUp()
   t.strictSame(await warnings(async () => work.cancel(await work.enqueue('mail'))), [])
   t.strictSame(await warnings(() => work.pause('mail').then(() => work.enqueue('mail'))), [])

@@ -27,7 +27,7 @@ async function withQuarantinedJob(t: Test) {
   return { work, token, isIn }
 }
 
-t.test('a process runs quarantined jobs one at a time across all its queues', async (t) => {
+t.test('jobs quarantined after worker crashes run one at a time per process, even across queues', async (t) => {
   const peers = [await withQuarantinedJob(t), await withQuarantinedJob(t), await withQuarantinedJob(t)] as const
   const [, withdrawn, last] = peers
   const begun: number[] = []

@@ -4,14 +4,14 @@ import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { peerWith } from '../fixtures/queued.js'
 
-t.test('the requeue delay of an unreadable job doubles each time, up to one minute', (t) => {
+t.test('the requeue delay of a job that cannot be decoded doubles each time, up to one minute', (t) => {
   const jobs = new UnreadableJobs()
   const pauses = Array.from({ length: 8 }, (_, at) => jobs.add('a', 's', at))
   t.strictSame(pauses, [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000])
   t.end()
 })
 
-t.test('an unreadable job is no longer counted once it stops being redelivered', (t) => {
+t.test('a job drops out of the count of unreadable jobs once it is no longer being redelivered', (t) => {
   const jobs = new UnreadableJobs()
   for (const token of ['a', 'b']) jobs.add(token, 's', 0)
   jobs.add('c', 'other', 0)
@@ -28,7 +28,7 @@ t.test('an unreadable job is no longer counted once it stops being redelivered',
   t.end()
 })
 
-t.test('job:failed and job:dead carry the original input, even if it is large', async (t) => {
+t.test("the job:failed and job:dead events include the job's original input, even if it is large", async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const inputs: unknown[] = []
   peer.on('job:failed', ({ input }) => inputs.push(input)).on('job:dead', ({ input }) => inputs.push(input))

@@ -27,7 +27,7 @@ t.test('tokens sort by creation time', (t) => {
   t.end()
 })
 
-t.test('the same job name and key always produce the same token', (t) => {
+t.test('the same job name and idempotency key always produce the same token', (t) => {
   t.match(keyedToken('invoice', '42'), /^[\w-]{24}$/)
   t.equal(keyedToken('invoice', '42'), keyedToken('invoice', '42'))
   t.not(keyedToken('invoice', '42'), keyedToken('invoice4', '2'))

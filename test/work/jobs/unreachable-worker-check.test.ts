@@ -32,47 +32,47 @@ async function setUp() {
 }
 
 for (const [name, read] of Object.entries(reads)) {
-  t.test(`${name}() warns once if the worker is outside the cluster`, async (t) => {
+  t.test(`${name}() warns once if the job is running on a worker outside the cluster`, async (t) => {
     const { add, token, warnings } = await setUp()
     const { work } = await add((await add()).peer.name)
     t.match(await warnings(() => read(work, token)), [/outside this cluster, or has crashed/])
     t.strictSame(await warnings(() => read(work, token)), [])
   })
 
-  t.test(`${name}() warns even if the script shuts down immediately`, async (t) => {
+  t.test(`${name}() warns about an unreachable worker even if the script shuts down immediately`, async (t) => {
     const { add, token, warnings } = await setUp()
     const { peer, work } = await add()
     t.equal((await warnings(() => read(work, token).then(() => peer.stop()))).length, 1)
   })
 }
 
-t.test('a worker also warns about a job that is running outside its cluster', async (t) => {
+t.test('progress() warns about a job running outside the cluster even if the local peer is a worker', async (t) => {
   const { add, token, warnings } = await setUp()
   const { work } = await add()
   work.serve('it', forEver, { durable: true })
   t.equal((await warnings(() => work.progress(token))).length, 1)
 })
 
-t.test('there is no warning while the reading peer is still joining the cluster', async (t) => {
+t.test("job() does not warn while the local peer is still joining the worker's cluster", async (t) => {
   const { add, worker, token, warnings } = await setUp()
   const { work } = await add(worker.peer.name)
   t.strictSame(await warnings(async () => t.equal((await work.job(token))?.worker, undefined)), [])
 })
 
-t.test('a worker that joins just after the read causes no warning', async (t) => {
+t.test('there is no warning if the worker joins the cluster just after progress() is called', async (t) => {
   const { world, add, worker, token, warnings } = await setUp()
   const { peer, work } = await add()
   const connect = () => world.peer(0, [peer.name, worker.peer.name]).start()
   t.strictSame(await warnings(() => work.progress(token).then(connect)), [])
 })
 
-t.test('a waiting job causes no warning', async (t) => {
+t.test('progress() does not warn about a job that is still waiting in the queue', async (t) => {
   const { add, warnings } = await setUp()
   const { work } = await add()
   t.strictSame(await warnings(async () => work.progress(await work.enqueue('it'))), [])
 })
 
-t.test('a job that waits for a slot causes no warning, on its worker or elsewhere in the cluster', async (t) => {
+t.test('there is no warning about a job that a worker in the cluster has claimed but has no slot for', async (t) => {
   const { world, add, worker, warnings } = await setUp()
   worker.work.serve('busy', forEver, { durable: true, concurrency: 1 })
   await world.settle(worker.work.push('busy'))
@@ -95,7 +95,7 @@ t.test('progress() reads the queue only once every 2 s, however many jobs are po
   t.equal(find.callCount, 3)
 })
 
-t.test('warns about a job that was still waiting when it was first polled', async (t) => {
+t.test('progress() warns about an unreachable worker even if the job was waiting when first polled', async (t) => {
   const { world, add, worker, warnings } = await setUp()
   worker.work.serve('later', forEver, { durable: true })
   const { work } = await add()
@@ -104,7 +104,7 @@ t.test('warns about a job that was still waiting when it was first polled', asyn
   t.equal((await warnings(() => work.progress(token))).length, 1)
 })
 
-t.test('warns about a job even if it is always polled right after another job', async (t) => {
+t.test('progress() warns about an unreachable worker even if its job is always polled after another', async (t) => {
   const { world, add, token, warnings } = await setUp()
   const { work } = await add()
   const waiting = await world.settle(work.enqueue('other'))

@@ -51,7 +51,7 @@ t.test('a running job is redelivered after the only peer crashes and restarts', 
   t.equal(await crew.value(crew.work(0).outcome(token)), 2)
 })
 
-t.test('faults can target one peer, and about half of the failed operations still take effect', async (t) => {
+t.test('injected faults can target one peer, and about half of the failed operations still take effect', async (t) => {
   const { crew, sim, queue } = await queuedCrew(2)
   const waiting = async (): Promise<number> => (await crew.work(1).queues())[0]?.waiting ?? 0
   const own = queue.of(crew.peer(0))
@@ -72,7 +72,7 @@ t.test('faults can target one peer, and about half of the failed operations stil
   }
 })
 
-t.test('the same seed produces the same tokens and job order, even with injected faults', async (t) => {
+t.test('the same random seed produces the same tokens and job order, even with injected faults', async (t) => {
   const run = async (seed: number): Promise<string[]> => {
     const { crew, sim, queue } = await queuedCrew(2, { seed })
     const events: string[] = []
@@ -97,7 +97,7 @@ t.test('the same seed produces the same tokens and job order, even with injected
   t.strictNotSame(await run(2), first)
 })
 
-t.test('a stopped peer leaves no timers, and closing the queue rejects a pending outcome()', async (t) => {
+t.test('a stopped peer leaves no timers running, and closing the queue rejects a pending outcome()', async (t) => {
   const { crew, sim, queue } = await queuedCrew(2)
   crew.work(0).serve('x', () => 1, { durable: true })
   const token = await crew.work(0).enqueue('x', '', { delay: 60_000 })

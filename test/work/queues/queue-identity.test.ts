@@ -22,7 +22,7 @@ async function otherQueues(work: Dispatcher, name: string): Promise<readonly str
   return (await work.queues()).find((info) => info.name === name)?.otherQueues
 }
 
-t.test('peers that serve the same name from different queues warn and report otherQueues', async (t) => {
+t.test('peers that serve one job name from different queues warn and list each other in otherQueues', async (t) => {
   const { sim, a, b, c } = await cluster()
   const [first, second, third] = sim.peers.map(({ name }) => name)
   for (const work of [a, b]) serve(work, 'bill')
@@ -49,7 +49,7 @@ t.test('peers warn if they call lead() with the same name on different queues', 
   t.match(warnings, [/ leads "boss" from a different queue/, / leads "boss" from a different queue/])
 })
 
-t.test('a copied directory is treated as a different queue, but another path to the original is not', async (t) => {
+t.test('a copy of a queue directory is a different queue, but another path to the original is not', async (t) => {
   const [path, copy] = [await folder(t), await folder(t)]
   const queue: Queue = await openQueue(`file:${path}`)
   const a = await peerWith(t, queue)
@@ -64,7 +64,7 @@ t.test('a copied directory is treated as a different queue, but another path to 
   t.strictSame(await otherQueues(a.work, 'bill'), [other.peer.name])
 })
 
-t.test('a copied database is treated as a different queue, but a moved or unidentified one is not', async (t) => {
+t.test('a copied database is treated as a different queue, unless its location is the same or unknown', async (t) => {
   const sim = new Simulation({ peers: 3 })
   const places = ['', 'original', 'copy']
   const works: Dispatcher[] = []

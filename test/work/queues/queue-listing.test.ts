@@ -12,7 +12,7 @@ async function queueWith(directory: Partial<EngineDirectory>): Promise<Queue> {
   return new Queue('memory:', Object.assign(engine, { directory: { ...whole, ...directory } }))
 }
 
-t.test('peers that all read an empty peer list find each other without waiting for the next poll', async (t) => {
+t.test('peers that start together and read an empty peer list find each other before the next poll', async (t) => {
   // Test both orders: each peer's first read of the peer list finishes before its own registration, or after it.
   for (const lookMs of [1, 200]) {
     const world = new World()
@@ -32,7 +32,7 @@ t.test('peers that all read an empty peer list find each other without waiting f
   }
 })
 
-t.test('a peer retries a failed registration until it succeeds or the dispatcher stops', async (t) => {
+t.test("a peer retries adding itself to the queue's peer list until it succeeds or the dispatcher stops", async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [first, second] = sim.peers as [Telepathine, Telepathine]
   const tries: string[] = []
@@ -51,7 +51,7 @@ t.test('a peer retries a failed registration until it succeeds or the dispatcher
   t.equal(count(second), 6)
 })
 
-t.test('peers() rejects on an engine other than PostgreSQL', async (t) => {
+t.test('queue.peers() rejects on an engine other than PostgreSQL', async (t) => {
   const message = 'queue.peers() requires a queue on PostgreSQL (postgres:)'
   await t.rejects((await openQueue('memory:')).peers(), { code: 'ERR_OPTION', message })
 })

@@ -25,7 +25,7 @@ function engineOn(peer: Telepathine, process: string) {
   return { received, refused, end, send: (notice: Partial<QueueNotice>) => listener({ ...nothing, ...notice }) }
 }
 
-t.test('notifications of any size reach only the other peers that have a connected engine', async (t) => {
+t.test('notifications of any size reach all other peers that use a queue, and no peers that do not', async (t) => {
   const sim = new Simulation({ peers: 7 })
   const without = sim.peers[6] as Telepathine
   const [sender, ...receivers] = sim.peers.slice(0, 6).map((peer, at) => engineOn(peer, `p${at}`))
@@ -44,7 +44,7 @@ t.test('notifications of any size reach only the other peers that have a connect
   t.equal(getPeerPort(without).counters.frames.received.messages, 0, 'an earlier release would reject them')
 })
 
-long('engines are told about a crashed process whose port is closed, but not a silent or stopped one', async (t) => {
+long('engines are notified when a crashed peer refuses connections, but not when one is silent or stops', async (t) => {
   const sim = new Simulation({ peers: 12 })
   const engines = sim.peers.map((peer, at) => engineOn(peer, `p${at}`))
   await sim.run(5_000)
@@ -56,7 +56,7 @@ long('engines are told about a crashed process whose port is closed, but not a s
   for (const { refused } of engines.slice(3)) t.strictSame(refused, ['p0'])
 })
 
-t.test('a malformed notification is rejected, and one that arrives after disconnecting is ignored', async (t) => {
+t.test('malformed notifications are rejected, and all are ignored after the engine disconnects', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [one, other] = sim.peers as [Telepathine, Telepathine]
   const [sender, receiver] = [engineOn(one, 'one'), engineOn(other, 'other')]

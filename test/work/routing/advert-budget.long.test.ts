@@ -47,7 +47,7 @@ async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random
 
 t.setTimeout(fileTimeoutMs)
 
-t.test('32 busy peers balance their calls while sending few advertisements', async (t) => {
+t.test('calls are balanced across 32 busy peers with few load advertisements', async (t) => {
   const byChance = await balance(size, 'random')
   const [many, one] = [await balance(size, 'p2c'), await balance(1, 'least-loaded')]
   t.comment(JSON.stringify({ byChance, many, one }))

@@ -21,11 +21,11 @@ function advertsOf(workers: number, foreignPerSecond = 0): number[] {
   return all.map(({ count }) => count)
 }
 
-t.test('five workers can each advertise once per second', async (t) => {
+t.test('five workers can each advertise their load once per second', async (t) => {
   t.strictSame(advertsOf(5), [120, 120, 120, 120, 120])
 })
 
-t.test('any number of workers share five advertisements per second fairly', async (t) => {
+t.test('any number of workers fairly share a budget of five load advertisements per second', async (t) => {
   for (const workers of [10, 100, 300]) {
     const counts = advertsOf(workers)
     t.ok(counts.reduce((sum, count) => sum + count) <= 5.5 * 120)
@@ -33,11 +33,11 @@ t.test('any number of workers share five advertisements per second fairly', asyn
   }
 })
 
-t.test('workers that ignore the budget do not starve the others', async (t) => {
+t.test('workers that ignore the advertisement budget do not starve the other workers', async (t) => {
   t.ok(Math.min(...advertsOf(100, 50)) >= 1)
 })
 
-t.test('large changes take priority, and calls probe only while advertisements are throttled', async (t) => {
+t.test('when advertisements are throttled, large load changes go first and callers probe workers', async (t) => {
   const budget = new AdvertisementBudget(() => 100)
   t.notOk(budget.shouldProbe(0))
   for (let i = 0; i < 40; i++) budget.recordAdvertisement(0)

@@ -8,7 +8,7 @@ import { mixedClusterReleases, releasedPackage } from '../../fixtures/release.js
 import { until } from '../../fixtures/until.js'
 
 for (const { version, commit } of mixedClusterReleases) {
-  t.test(`a ${version} peer can read the load of a peer that hosts entities`, async (t) => {
+  t.test(`a peer on release ${version} can read the load of a peer that hosts entities`, async (t) => {
     const lib = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
     const released = (await import(`${lib}/index.js`)) as typeof present
     const releasedWork = (await import(`${lib}/work/index.js`)) as typeof presentWork

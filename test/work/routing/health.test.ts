@@ -4,14 +4,14 @@ import { EndpointHealth, mayEject, withoutEjected } from '../../../lib/work/rout
 const fail = (health: EndpointHealth, times: number): boolean[] =>
   Array.from({ length: times }, () => health.recordFailure())
 
-t.test('five consecutive failures mark an endpoint for ejection', async (t) => {
+t.test('five consecutive failures mark a worker for temporary ejection from load balancing', async (t) => {
   const health = new EndpointHealth()
   t.strictSame(fail(health, 4), [false, false, false, false])
   health.recordSuccess()
   t.strictSame(fail(health, 5), [false, false, false, false, true])
 })
 
-t.test('the ejection time doubles up to five minutes, and resets when a call succeeds', async (t) => {
+t.test("a worker's ejection time doubles up to five minutes, and resets when a call succeeds", async (t) => {
   const health = new EndpointHealth()
   t.equal(health.eject(0), 10_000)
   t.ok(health.isEjected(9_999))
@@ -23,7 +23,7 @@ t.test('the ejection time doubles up to five minutes, and resets when a call suc
   t.equal(health.eject(0), 10_000)
 })
 
-t.test('at most half of the endpoints are ejected', async (t) => {
+t.test('at most half of the workers are ejected from load balancing', async (t) => {
   const endpoints = Array.from({ length: 5 }, () => ({ health: new EndpointHealth() }))
   let ejected = 0
   for (const { health } of endpoints) {

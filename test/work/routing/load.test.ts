@@ -1,7 +1,7 @@
 import t from 'tap'
 import { LoadEstimate } from '../../../lib/work/routing/load.js'
 
-t.test('the estimate is the latest report plus the calls sent since', async (t) => {
+t.test("a worker's estimated load is its latest reported load plus the calls sent to it since", async (t) => {
   const load = new LoadEstimate()
   t.equal(load.inflight, 0)
   load.report(5, 10)
@@ -14,7 +14,7 @@ t.test('the estimate is the latest report plus the calls sent since', async (t) 
   t.equal(load.inflight, 3)
 })
 
-t.test("the estimate is never lower than this caller's number of calls in flight", async (t) => {
+t.test("a worker's estimated load is at least the number of calls this caller has in flight to it", async (t) => {
   const load = new LoadEstimate()
   for (let i = 0; i < 5; i++) load.callSent()
   load.report(1, 0)
@@ -23,7 +23,7 @@ t.test("the estimate is never lower than this caller's number of calls in flight
   t.equal(load.inflight, 4)
 })
 
-t.test('accepts reports with lower sequence numbers after the worker restarts', async (t) => {
+t.test('accepts load reports with lower sequence numbers after the worker restarts', async (t) => {
   const load = new LoadEstimate()
   load.report(900, 50)
   load.reset()
@@ -31,7 +31,7 @@ t.test('accepts reports with lower sequence numbers after the worker restarts', 
   t.equal(load.inflight, 7)
 })
 
-t.test('orders reports correctly when the 32-bit sequence number in replies wraps around', async (t) => {
+t.test('orders load reports correctly when the 32-bit sequence number in replies wraps around', async (t) => {
   const load = new LoadEstimate()
   load.report(2 ** 32 - 1, 1)
   load.report(0, 2)

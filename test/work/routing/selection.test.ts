@@ -35,7 +35,7 @@ t.test('every policy returns the only candidate, or undefined if there is none',
   }
 })
 
-t.test('load from other services is considered only while the less loaded worker has a free slot', async (t) => {
+t.test('prefers the worker with less total load, unless only the other has a free slot for the call', async (t) => {
   const random = seededRandom(1)
   const streaming = place('streaming', { pressure: 5, ownPressure: 0.75 })
   for (const [pressure, chosen] of [
@@ -51,7 +51,7 @@ t.test('load from other services is considered only while the less loaded worker
   }
 })
 
-t.test('p2c never chooses the busiest of three workers, and spreads calls evenly among equals', async (t) => {
+t.test('the p2c policy never chooses the busiest of three workers, and spreads calls evenly on a tie', async (t) => {
   const random = seededRandom(1)
   const busy = [place('a', { pressure: 1 }), place('b'), place('c')]
   const { a, b = 0, c = 0 } = counts(() => choose('p2c', busy, random, no))
@@ -61,14 +61,14 @@ t.test('p2c never chooses the busiest of three workers, and spreads calls evenly
   for (const count of Object.values(counts(() => choose('p2c', equal, random, no)))) t.ok(Math.abs(count - 1_000) < 150)
 })
 
-t.test('random chooses all candidates equally often', async (t) => {
+t.test('the random policy chooses all workers equally often', async (t) => {
   const random = seededRandom(2)
   const found = counts(() => choose('random', [place('a'), place('b'), place('c')], random, no))
   t.equal(Object.keys(found).length, 3)
   for (const count of Object.values(found)) t.ok(Math.abs(count - 1_000) < 150)
 })
 
-t.test('least-loaded breaks ties by outstanding calls, then at random', async (t) => {
+t.test('the least-loaded policy breaks ties by the number of outstanding calls, then at random', async (t) => {
   const random = seededRandom(3)
   const places = [place('a', { status: 2 }), place('b', { status: 0.1, outstanding: 9 }), place('c', { status: 0.5 })]
   t.strictSame(
@@ -86,7 +86,7 @@ t.test('least-loaded breaks ties by outstanding calls, then at random', async (t
   t.strictSame(others, {})
 })
 
-t.test('statuses sort with numbers first, then strings, then other values', async (t) => {
+t.test('worker statuses sort with numbers first, then strings, then other values', async (t) => {
   const sorted = [-1, 0.5, 3n, new Date(4), 'a', 'b', undefined]
   t.strictSame(
     sorted
@@ -102,13 +102,13 @@ t.test('statuses sort with numbers first, then strings, then other values', asyn
   }
 })
 
-t.test('statuses that are arrays compare element by element', async (t) => {
+t.test('worker statuses that are arrays are compared element by element', async (t) => {
   const sorted = [1e9, 'zzz', [], [9], [9, 0], [9, 2], [9, 10], [10], [10, 0], [[9], 1], [[10], 0], {}]
   t.strictSame(sorted.toReversed().sort(compareStatus), sorted)
   t.equal(compareStatus([1, 'a'], [1, 'a']), 0)
 })
 
-t.test('round-robin cycles through the workers in order', async (t) => {
+t.test('the round-robin policy cycles through the workers in order', async (t) => {
   let turn = 0
   const places = [place('a'), place('b'), place('c')]
   const names = Array.from({ length: 6 }, () => choose('round-robin', places, seededRandom(1), () => turn++)?.peer)

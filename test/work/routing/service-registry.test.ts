@@ -28,7 +28,7 @@ async function setting() {
   return { sim, work, later, fill }
 }
 
-t.test('a peer resumes routing calls to itself after a burst', async (t) => {
+t.test('a worker resumes routing calls to itself after a burst of calls', async (t) => {
   const { sim, work, fill } = await setting()
   for (let i = 0; i < 4; i++) void work[0].request('resize')
   for (let i = 0; i < 60; i++) void work[1].request('resize')
@@ -40,7 +40,7 @@ for (const [whose, opener, afterMs] of [
   ['its own', 2, 10],
   ["another caller's", 3, 2_000],
 ] as const) {
-  t.test(`a caller uses the free slots of a worker that has ${whose} idle streams open`, async (t) => {
+  t.test(`a caller uses a worker's free slots even while ${whose} idle streams are open on that worker`, async (t) => {
     const { sim, work, fill } = await setting()
     work[0].serve('news', async function* () {
       yield 'hello'
@@ -56,7 +56,7 @@ for (const [whose, opener, afterMs] of [
   })
 }
 
-t.test("a caller uses a worker's free slots after a burst of entity calls, and despite entity listeners", async (t) => {
+t.test("a burst of entity calls or idle entity listeners does not keep callers from a worker's slots", async (t) => {
   const { sim, work, later, fill } = await setting()
   const Room = defineEntity('room', { state: () => ({}), methods: { wait: (_, ms: number) => later(0, ms) } })
   const rooms = work.map((each, index) => new Entities(each, Room, { host: index === 0 }))

@@ -14,7 +14,7 @@ function manualClock() {
 
 const waiting = { description: 'waiting for 1 worker', signal: undefined }
 
-t.test('a waiter resolves once its condition is met', async (t) => {
+t.test('wait() resolves once its condition is met', async (t) => {
   const waiters = new RegistryWaiters(manualClock().clock)
   let isMet = false
   let isSettled = false
@@ -27,7 +27,7 @@ t.test('a waiter resolves once its condition is met', async (t) => {
   t.ok(await wait)
 })
 
-t.test('a waiter fails after its timeout, when its signal aborts, and when its owner stops', async (t) => {
+t.test('wait() rejects when it times out, its signal aborts or its owner stops', async (t) => {
   const { timers, clock } = manualClock()
   const waiters = new RegistryWaiters(clock)
   const isMet = (): boolean => false

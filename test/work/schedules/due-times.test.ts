@@ -23,7 +23,7 @@ const rulesOf = (missed: MissedRunPolicy, more: Partial<DueRules> = {}): DueRule
   ...more,
 })
 
-t.test('the missed option selects the last missed occurrence, all of them or none', async (t) => {
+t.test('the "missed" option decides whether the last missed occurrence runs, or all of them, or none', async (t) => {
   for (const missed of ['last', 'all', 'none'] as const) {
     const due = (lastMs: number) => getDueRuns(seconds, { lastMs, gaps: [] }, at(start + 500), rulesOf(missed))?.times
     t.strictSame(due(start - 2_000), [start - 1_000, start], `${missed}: only late`)

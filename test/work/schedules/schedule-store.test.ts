@@ -49,7 +49,7 @@ async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
   return { writer, reader, reads, advance, seen }
 }
 
-t.test('an update reads only the queue identity and the changed records', async (t) => {
+t.test("update() reads only the queue's identity record and the schedules that changed", async (t) => {
   const { reader, reads, advance } = await opened(t, 300)
   await reader.update()
   t.strictSame([reads.count, reader.known.size], [1, 300])
@@ -58,7 +58,7 @@ t.test('an update reads only the queue identity and the changed records', async 
   t.strictSame([reads.count, reader.known.get('s7')?.lastMs], [3, 2])
 })
 
-t.test('an update finds new, changed and removed schedules, even without engine change tracking', async (t) => {
+t.test('update() finds new, changed and removed schedules, even if the engine does not track changes', async (t) => {
   for (const reportsChanges of [true, false]) {
     const { writer, reader, advance, seen } = await opened(t, 3, { reportsChanges })
     await Promise.all([advance('s0', 2), writer.remove('s1'), advance('s3', 3)])
@@ -67,7 +67,7 @@ t.test('an update finds new, changed and removed schedules, even without engine 
   }
 })
 
-t.test('an update corrects a record that was overwritten by a stale response', async (t) => {
+t.test('update() corrects a cached schedule that was overwritten by a stale response', async (t) => {
   const { reader, reads, advance, seen } = await opened(t, 1)
   const { promise, resolve } = deferred()
   reads.gate = promise
@@ -82,7 +82,7 @@ t.test('an update corrects a record that was overwritten by a stale response', a
   t.strictSame(seen(), ['s0=2'])
 })
 
-t.test('the update after a failed update misses no changes', async (t) => {
+t.test('update() misses no changes after the previous update failed', async (t) => {
   const { reader, reads, advance, seen } = await opened(t, 1)
   await advance('s0', 2)
   reads.gate = Promise.reject(new Error('as planned'))

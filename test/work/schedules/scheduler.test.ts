@@ -112,26 +112,23 @@ for (const missed of ['last', 'all', 'none'] as const) {
 }
 
 for (const isDefinedAhead of [false, true]) {
-  t.test(
-    `a schedule ${isDefinedAhead ? 'defined' : 'run'} 30 days ahead warns and continues once the clock is fixed`,
-    async (t) => {
-      const { crew, sim } = await queuedCrew(1)
-      const work = crew.work(0)
-      const times = timesOf(work, 'tick')
-      if (!isDefinedAhead) await work.schedule('tick', 1_000)
-      sim.skewClock(0, 30 * dayMs)
-      if (isDefinedAhead) await work.schedule('tick', 1_000)
-      await sim.run(12_000)
-      t.ok(times.some((at) => at > sim.now() + dayMs))
-      sim.skewClock(0, -30 * dayMs)
-      const backAt = sim.now()
-      const warnings = await captureWarnings(() => sim.run(5_100))
-      t.equal(times.filter((at) => at > backAt && at <= backAt + 5_000).length, 5)
-      t.equal(new Set(times).size, times.length)
-      t.match(warnings, [/^the schedule "tick" has reached .* a clock is or was wrong/])
-      t.ok(((await work.schedules())[0]?.nextAt as number) <= sim.now() + 1_000)
-    },
-  )
+  t.test(`a schedule ${isDefinedAhead ? 'defined' : 'run'} with a fast clock resumes once it is fixed`, async (t) => {
+    const { crew, sim } = await queuedCrew(1)
+    const work = crew.work(0)
+    const times = timesOf(work, 'tick')
+    if (!isDefinedAhead) await work.schedule('tick', 1_000)
+    sim.skewClock(0, 30 * dayMs)
+    if (isDefinedAhead) await work.schedule('tick', 1_000)
+    await sim.run(12_000)
+    t.ok(times.some((at) => at > sim.now() + dayMs))
+    sim.skewClock(0, -30 * dayMs)
+    const backAt = sim.now()
+    const warnings = await captureWarnings(() => sim.run(5_100))
+    t.equal(times.filter((at) => at > backAt && at <= backAt + 5_000).length, 5)
+    t.equal(new Set(times).size, times.length)
+    t.match(warnings, [/^the schedule "tick" has reached .* a clock is or was wrong/])
+    t.ok(((await work.schedules())[0]?.nextAt as number) <= sim.now() + 1_000)
+  })
 }
 
 t.test('a peer whose clock is behind does not enqueue duplicate jobs', async (t) => {
@@ -145,7 +142,7 @@ t.test('a peer whose clock is behind does not enqueue duplicate jobs', async (t)
   t.equal(new Set(times).size, 24)
 })
 
-t.test('a running peer enqueues due jobs however late it is, even with missed: none', async (t) => {
+t.test('a running peer enqueues due jobs no matter how late it gets to them, even with missed: none', async (t) => {
   const { crew, sim, queue } = await queuedCrew(1)
   const work = crew.work(0)
   const date = new Date(sim.now() + 2_000)
@@ -196,7 +193,7 @@ t.test('with overlap: skip, one job runs at a time in the cluster despite queue 
   t.ok(count >= 6 && count <= 10, `${count} jobs`)
 })
 
-t.test('changing one schedule does not read all schedules', async (t) => {
+t.test('changing one schedule does not read all schedules from the queue', async (t) => {
   const { crew, queue } = await queuedCrew(1)
   const reads = t.capture(queue.of(crew.peer(0)).engine.records as object as { all(): unknown }, 'all')
   await crew.work(0).schedule('a', dayMs)

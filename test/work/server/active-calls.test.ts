@@ -20,7 +20,7 @@ async function serving(handlerOf: (crew: Crew) => Handler, options: ServeOptions
   return { crew, sim: crew.sim, caller: crew.work(0), worker: crew.work(1) }
 }
 
-t.test("closing a stream at any point closes the handler's source and frees its slot", async (t) => {
+t.test('closing a stream at any point closes the iterable that the handler returned and frees its slot', async (t) => {
   let closed = 0
   const close = (): void => void closed++
   const sources: Record<string, () => unknown> = {
@@ -77,7 +77,7 @@ t.test('with onCallerLost: finish, a stream ignores backpressure once its caller
   t.has({ ...worker.stats, sent }, { ...free, sent: 1_000 })
 })
 
-long('with onCallerLost: finish, an idle source is eventually closed once its caller is lost', async (t) => {
+long("with onCallerLost: finish, a handler's idle iterator is eventually closed once its caller is lost", async (t) => {
   for (const kind of ['stream', 'request'] as const) {
     // Test both orders: the handler returns its iterator before the caller is lost, or after.
     for (const returnsMs of [1, 1_000]) {
@@ -101,7 +101,7 @@ long('with onCallerLost: finish, an idle source is eventually closed once its ca
   }
 })
 
-t.test('queued pushes wait indefinitely, and each handler gets the full default timeout', async (t) => {
+t.test('pushed calls wait for a slot indefinitely, and each gets the full timeout once it starts', async (t) => {
   const deadlines: number[] = []
   const { crew, sim, caller } = await serving((crew) => (_, { deadline = NaN }) => {
     deadlines.push(deadline)
@@ -115,7 +115,7 @@ t.test('queued pushes wait indefinitely, and each handler gets the full default 
   )
 })
 
-t.test('pushes dropped by a timeout or shutdown are counted, with one warning per cause', async (t) => {
+t.test('pushed calls dropped by a timeout or shutdown are counted, with one warning per cause', async (t) => {
   const { crew, sim, caller, worker } = await serving(() => forEver)
   const warnings = await captureWarnings(async () => {
     await crew.value(Promise.all([0, 50, 50, undefined].map((timeout) => caller.push('it', 0, { timeout }))))
@@ -128,7 +128,7 @@ t.test('pushes dropped by a timeout or shutdown are counted, with one warning pe
   t.match(warnings, [/dropped before it ran: the call's deadline/, /aborted in its handler/, /dropped .* withdrawn/])
 })
 
-t.test('a queued idempotency key is dropped when all its requests time out, unless a push shares it', async (t) => {
+t.test('a queued call with an idempotency key is dropped once all callers time out, unless one pushed', async (t) => {
   const ran: unknown[] = []
   const { crew, sim, caller, worker } = await serving(
     (crew) => (input) => crew.sleep(1, 500).then(() => ran.push(input)),
@@ -149,7 +149,7 @@ t.test('shutdown fails all calls that share an execution through an idempotency 
   t.match(calls, [{ error: { code: 'ERR_PEER_LOST' } }, { error: { code: 'ERR_PEER_LOST' } }])
 })
 
-t.test('a detached call outlasts the handler that made it', async (t) => {
+t.test('a call made with detached: true continues after the handler that made it times out', async (t) => {
   let nested: Watched<unknown>[] = []
   const { crew, sim, caller, worker } = await serving((crew) => () => {
     nested = [false, true].map((detached) => crew.watch(crew.work(1).request('slow', 0, { detached })))
@@ -164,7 +164,7 @@ t.test('a detached call outlasts the handler that made it', async (t) => {
   )
 })
 
-t.test('calls share one listener on their signal, and remove it', async (t) => {
+t.test('calls with the same abort signal share one listener, which is removed afterwards', async (t) => {
   const { crew, caller } = await serving(() => forEver)
   const controller = new AbortController()
   const { signal } = controller
@@ -175,7 +175,7 @@ t.test('calls share one listener on their signal, and remove it', async (t) => {
   t.equal(getEventListeners(signal, 'abort').length, 0)
 })
 
-t.test('a request to a handler that returns a Readable gets the last chunk, and warns once', async (t) => {
+t.test('request() returns the last chunk and warns once if the handler returns a Readable', async (t) => {
   const { crew, caller } = await serving(() => () => Readable.from(['a', 'b']))
   const warnings = await captureWarnings(async () => {
     t.strictSame(await crew.value(Promise.all([caller.request('it'), caller.request('it')])), ['b', 'b'])
@@ -184,7 +184,7 @@ t.test('a request to a handler that returns a Readable gets the last chunk, and 
   t.match(warnings[0], 'read it with stream()')
 })
 
-t.test('handlers behave correctly on the real event loop', async (t) => {
+t.test('handlers are isolated from each other and do not hold up responses on a real event loop', async (t) => {
   const peer = await new Telepathine(0).start().ready()
   t.teardown(() => peer.stop())
   const work = new Dispatcher(peer)
@@ -201,7 +201,7 @@ t.test('handlers behave correctly on the real event loop', async (t) => {
     t.strictSame(seen, [undefined, undefined])
   })
 
-  await t.test('a blocking generator sends each value before it computes the next', async (t) => {
+  await t.test('a generator that blocks the event loop sends each value before it computes the next', async (t) => {
     let made = 0
     work.serve('steps', function* () {
       while (made < 3) {
@@ -214,15 +214,12 @@ t.test('handlers behave correctly on the real event loop', async (t) => {
     t.strictSame(seen, [1, 2, 3])
   })
 
-  await t.test(
-    'a result is sent before the next blocking handler starts, and no call is rejected meanwhile',
-    async (t) => {
-      let begun = 0
-      const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110 + begun++)
-      work.serve('block', block)
-      work.serve('tight', block, { concurrency: 1, queue: 0 })
-      t.strictSame(await Promise.all([1, 2, 3].map(() => work.request('block').then(() => begun))), [1, 2, 3])
-      await t.resolves(Promise.all([1, 2, 3].map(() => work.request('tight'))))
-    },
-  )
+  await t.test('a result is sent before the next blocking handler starts, and no call is rejected', async (t) => {
+    let begun = 0
+    const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110 + begun++)
+    work.serve('block', block)
+    work.serve('tight', block, { concurrency: 1, queue: 0 })
+    t.strictSame(await Promise.all([1, 2, 3].map(() => work.request('block').then(() => begun))), [1, 2, 3])
+    await t.resolves(Promise.all([1, 2, 3].map(() => work.request('tight'))))
+  })
 })

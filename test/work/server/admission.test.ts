@@ -19,12 +19,12 @@ t.test('queues items in order when all slots are taken, and rejects them when th
   t.strictSame([slots.running, slots.waiting], [0, 0])
 })
 
-t.test('without a queue, rejects an item when all slots are taken', async (t) => {
+t.test('rejects an item when all slots are taken and the queue size is 0', async (t) => {
   const slots = new AdmissionQueue<number>(1, 0)
   t.strictSame([slots.admit(1), slots.admit(2)], ['run', 'full'])
 })
 
-t.test('respects both limits and loses no items in any sequence of operations', async () => {
+t.test('respects the concurrency and queue limits, and loses no items, in any sequence of operations', async () => {
   const sizes = fc.tuple(fc.integer({ min: 1, max: 5 }), fc.integer({ min: 0, max: 5 }))
   const steps = fc.array(fc.constantFrom('take', 'release', 'leave'), { maxLength: 200 })
   assertProperty(

@@ -61,7 +61,7 @@ function newAdvertiser() {
   return { port, adverts, service }
 }
 
-t.test('advertises a new service with its load, and does not repeat the load while idle', async (t) => {
+t.test("advertises a new service and the worker's load, and does not resend the load while idle", async (t) => {
   const { port, adverts, service } = newAdvertiser()
   adverts.offer(service)
   port.run(10_000)
@@ -80,7 +80,7 @@ t.test('retries rejected advertisements every second', async (t) => {
   t.strictSame(port.adverts, ['wsdouble', 'wl'])
 })
 
-t.test('retries an advertisement that throws in a timer callback', async (t) => {
+t.test('retries an advertisement if sending it from a timer throws', async (t) => {
   for (const code of ['ERR_TOO_LARGE', 'ERR_STOPPED'] as const) {
     const { port, adverts, service } = newAdvertiser()
     port.isOverloaded = true
@@ -104,7 +104,7 @@ t.test('does not retry a rejected advertisement after its service is withdrawn',
   t.strictSame(port.adverts, ['wl'])
 })
 
-t.test('advertises the load without statistics if both together are too large', async (t) => {
+t.test("advertises a worker's load without its statistics if the two together are too large", async (t) => {
   const crew = await Crew.of(2)
   const name = 'n'.repeat(150)
   crew.work(1).serve(name, () => 1)

@@ -4,7 +4,7 @@ import { PayloadForm } from '../../../lib/work/wire/payload.js'
 
 const bytes = (n: number): Uint8Array => new Uint8Array(n)
 
-t.test('find() returns the running call, then its result, and detects a different input', async (t) => {
+t.test("find() returns a key's running call or cached result, and detects reuse with a different input", async (t) => {
   const cache = new IdempotencyCache<string>()
   t.strictSame(cache.find('k', 'h', 0), { kind: 'new' })
   cache.start('k', 'h', 'call')

@@ -2,7 +2,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import t from 'tap'
 import { Crew } from '../fixtures/crew.js'
 
-t.test('a result arrives unchanged when a tracing channel subscriber sets a key', async (t) => {
+t.test("a call's result is not corrupted when a tracing channel subscriber calls peer.set()", async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('role', () => 'guest')
   await crew.sim.run(100)

@@ -20,7 +20,7 @@ async function syncingWorker(handler: Handler<string>) {
 }
 
 for (const kind of ['request', 'push', 'stream'] as const) {
-  t.test(`a ${kind} that times out during the initial sync never starts`, async (t) => {
+  t.test(`a ${kind} call that times out during the worker's initial sync never starts`, async (t) => {
     const started: string[] = []
     const { crew, caller } = await syncingWorker((input) => void started.push(input))
     const call = caller[kind]('it', 'expired', { timeout: 150 })
@@ -30,7 +30,7 @@ for (const kind of ['request', 'push', 'stream'] as const) {
   })
 }
 
-t.test('the initial sync extends neither the deadline of a handler nor the wait for a slot', async (t) => {
+t.test("a call's deadline is not extended by the time it spends waiting for the worker's initial sync", async (t) => {
   const seen: unknown[] = []
   const { crew, caller } = await syncingWorker(async (input, { deadline, signal }) => {
     await new Promise((resolve) => signal.addEventListener('abort', resolve))

@@ -67,7 +67,7 @@ for (const heeds of [true, false]) {
   })
 }
 
-t.test('calls that time out together do not cause the calls behind them to be shed', async (t) => {
+t.test('several calls timing out together do not cause the calls queued behind them to be shed', async (t) => {
   const { crew, call, load } = await worker(4, true, (ms) => ms)
   for (let i = 0; i < 4; i++) call(5_000)
   await crew.sim.run(200)
@@ -91,7 +91,7 @@ for (const [hangsAt, burstAt, count, later] of [
   [10, 300, 100, 20],
   [600, 900, 700, 20],
 ] as const) {
-  t.test(`a burst of ${count} calls behind two hanging calls succeeds, with ${later} calls after it`, async (t) => {
+  t.test(`${count} calls queued behind two hanging calls succeed when ${later} more calls follow`, async (t) => {
     const { crew, call, load } = await worker(1, true, (ms) => ms)
     await load(1, hangsAt, 90_000)
     await load(1, burstAt, 90_000)
@@ -107,20 +107,17 @@ for (const [expired, gapMs, answered] of [
   [8, 200, 0],
   [30, 10, 10],
 ] as const) {
-  t.test(
-    `after ${expired} stale calls time out ${gapMs} ms apart, ${answered} of 10 other stale calls run`,
-    async (t) => {
-      const { crew, call } = await worker(1, true, (ms) => ms)
-      call(500)
-      for (let i = 0; i < expired; i++) call(90_000, 700 + gapMs * i)
-      const stale = Array.from({ length: 10 }, () => call(1, 2_500))
-      const fresh = call(1, 9_000)
-      const behind = call(1, 2_500)
-      await crew.sim.run(3_000)
-      t.equal(successes(stale), answered)
-      t.equal(successes([fresh, behind]), 2, 'one call that ends in time ends the shedding')
-    },
-  )
+  t.test(`after ${expired} calls time out ${gapMs} ms apart, ${answered} of 10 similar calls succeed`, async (t) => {
+    const { crew, call } = await worker(1, true, (ms) => ms)
+    call(500)
+    for (let i = 0; i < expired; i++) call(90_000, 700 + gapMs * i)
+    const stale = Array.from({ length: 10 }, () => call(1, 2_500))
+    const fresh = call(1, 9_000)
+    const behind = call(1, 2_500)
+    await crew.sim.run(3_000)
+    t.equal(successes(stale), answered)
+    t.equal(successes([fresh, behind]), 2, 'one call that ends in time ends the shedding')
+  })
 }
 
 t.test('calls that finish just before their deadline trigger shedding only after an event loop stall', async (t) => {
@@ -164,7 +161,7 @@ t.test('calls that always time out do not cause the fast calls between them to b
   t.equal(successes(quick), quick.length)
 })
 
-t.test('all calls succeed again after an outage in a handler that waits and then blocks', async (t) => {
+t.test('calls succeed after an outage if the handler awaits a dependency, then blocks the event loop', async (t) => {
   const crew = await Crew.of(2)
   const upAt = crew.sim.now() + 3_000
   crew.work(1).serve('quote', async () => {
@@ -180,7 +177,7 @@ t.test('all calls succeed again after an outage in a handler that waits and then
   t.equal(successes(calls.slice(200)), 200)
 })
 
-t.test('load shedding never drops pushes or streams, and preserves the order within a routing key', async (t) => {
+t.test('load shedding never drops pushed calls or streams, and preserves the order for a routing key', async (t) => {
   const begun: number[] = []
   const { crew, call } = await worker(1, true, (ms) => (ms < 100 && begun.push(ms), ms))
   call(500)
@@ -231,7 +228,7 @@ t.test('non-blocking handlers are not throttled even when all their calls time o
   t.equal(Math.max(...behind), 0)
 })
 
-long('yields to the event loop between blocking methods of entities that open concurrently', async (t) => {
+long('a worker yields to the event loop between blocking calls when many entities open concurrently', async (t) => {
   const peer = await new Telepathine(0).start().joined()
   t.teardown(() => peer.stop())
   let inTurn = 0

@@ -13,7 +13,7 @@ function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
   return surprise.largestChange
 }
 
-t.test('scores a status change relative to its typical changes, regardless of scale and shape', async (t) => {
+t.test('scores a status change relative to the usual variation, whatever its scale or structure', async (t) => {
   for (const shape of [(n: number) => n, (n: number) => n * 1e-9, (n: number) => ['idle', { cpu: n }]]) {
     const noisy = (second: number): unknown => shape(10 + (second % 2) / 10)
     t.ok(surpriseOf(noisy, shape(10)) < 1.1)

@@ -31,7 +31,7 @@ for (const [library, input] of Object.entries(schemas)) {
   })
 }
 
-t.test('an invalid job becomes a dead letter without retries, and can be retried with a new handler', async (t) => {
+t.test('a job with invalid input becomes a dead letter immediately, and can be retried later', async (t) => {
   const { crew } = await queuedCrew(2)
   let checks = 0
   const input = z.preprocess((value) => (checks++, value), schemas.zod)
@@ -65,7 +65,7 @@ t.test('supports async schemas, and does not start a call that times out during 
   t.strictSame(begun, [1])
 })
 
-t.test('a throwing schema or an invalid nested call is reported as ERR_HANDLER', async (t) => {
+t.test('a call fails with ERR_HANDLER if its schema throws or its handler makes an invalid call', async (t) => {
   const crew = await Crew.of(1)
   const work = crew.work(0)
   work.serve('order', () => 1, { input: schemas.zod })
@@ -84,7 +84,7 @@ t.test('the error response for a large invalid input is small', async (t) => {
   t.ok(error.message.length + JSON.stringify(error.data).length < 5_000)
 })
 
-t.test('HTTP responds with 400 and the issue path, and the input option requires a Standard Schema', async (t) => {
+t.test('invalid input over HTTP gets a 400 response, and serve() accepts only a Standard Schema', async (t) => {
   const peer = await served(t)
   const work = new Dispatcher(peer)
   work.serve('order', () => 1, { input: schemas.zod })

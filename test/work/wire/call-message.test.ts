@@ -53,7 +53,7 @@ t.test('a call message survives an encode and decode round trip for any attempt 
   )
 })
 
-t.test('a call message with an oversized trace context is malformed', async (t) => {
+t.test('a call message with an oversized trace context is rejected as malformed', async (t) => {
   const read = (bytes: number): CallHead | undefined => {
     const message = createCallMessage(CallFlag.traced, Buffer.from('s'), undefined, undefined, new Uint8Array(bytes))
     return readCall(message, messageHeadBytes, message.length)

@@ -94,7 +94,7 @@ t.test('data and strings that only resemble a stack trace arrive unchanged', (t)
   t.end()
 })
 
-t.test('strings written by the handler arrive unchanged even if they contain stack frames', (t) => {
+t.test("an error's message, code and data strings arrive unchanged even if they contain stack frames", (t) => {
   for (const text of ['booked twice\n    at gate 4, 10:30:00 UTC', 'Error: pasted\n    at total (/app/a.js:1:2)']) {
     const data = { text, [text]: new Set([text]), list: [new Map([[text, text]])] }
     const { stack } = new Error('copied')

@@ -48,7 +48,7 @@ t.test('a large value is sent in fragments and reassembled', async (t) => {
   t.ok(isSent)
 })
 
-t.test('the sender respects its window and interleaves the fragments of different values', async (t) => {
+t.test('the sender respects its flow control window and interleaves the fragments of different values', async (t) => {
   const { sender, sent } = recordingSender()
   sender.add(inputFragment, 1, value(3_000_000), () => undefined)
   const atFirst = sent.length
@@ -94,7 +94,7 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
   return most
 }
 
-t.test('the window grows with the round-trip time, but not with queueing delay', async (t) => {
+t.test('the flow control window grows with the round-trip time, but not with queueing delay', async (t) => {
   const near = mostUnacked(0.1, 100_000)
   t.ok(near < 500_000, `nearby, ${near} bytes are on their way`)
   const far = mostUnacked(50, 100_000)
@@ -107,7 +107,7 @@ for (const [release, ackBytes] of [
   ['this release', 96 << 10],
   ['earlier releases', 192 << 10],
 ] as const) {
-  t.test(`many concurrent values all reach a receiver from ${release}`, async (t) => {
+  t.test(`many large values sent concurrently all arrive if the receiver acknowledges as in ${release}`, async (t) => {
     const { sender, sent } = recordingSender()
     const large = new Uint8Array(300_000)
     let arrived = 0
@@ -126,7 +126,7 @@ for (const [release, ackBytes] of [
   })
 }
 
-t.test('canceling a value frees its share of the window', async (t) => {
+t.test('canceling a transfer frees its part of the flow control window for other transfers', async (t) => {
   const { sender, sent } = recordingSender()
   sender.add(inputFragment, 1, value(3_000_000), () => t.fail('was not sent'))
   sender.add(outputFragment, 2, value(100_000), () => undefined)

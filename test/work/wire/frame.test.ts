@@ -17,7 +17,7 @@ import {
 } from '../../../lib/work/wire/frame.js'
 import { assertProperty } from '../../fixtures/holds.js'
 
-t.test('a frame header holds the sender and receiver incarnations, and invalid ones are rejected', async (t) => {
+t.test('a frame header holds the sender and receiver incarnations, and invalid headers are rejected', async (t) => {
   t.strictSame(readFrameHead(createFrameHead(5, 0)), { sender: 5, receiver: 0 })
   for (const bad of [
     [],
@@ -30,12 +30,12 @@ t.test('a frame header holds the sender and receiver incarnations, and invalid o
   }
 })
 
-t.test('a 32-bit incarnation is never 0 and differs from the next one', async (t) => {
+t.test('an incarnation shortened to 32 bits is never 0, and consecutive incarnations stay distinct', async (t) => {
   t.ok(toWireIncarnation(0) > 0 && toWireIncarnation(2 ** 47) < 2 ** 32)
   t.not(toWireIncarnation(1_700_000_000_000), toWireIncarnation(1_700_000_000_001))
 })
 
-t.test('counts and serial numbers survive an encode and decode round trip', async (t) => {
+t.test('32-bit counts and call serial numbers survive an encode and decode round trip', async (t) => {
   const count = createCountMessage(MessageKind.credit, 5, 2 ** 32 - 1)
   t.equal(readU32(count, messageHeadBytes), 2 ** 32 - 1)
   const refusal = createRejectionMessage(1, { stamp: 2, inflight: 3 }, RejectionReason.busy, 1e12)

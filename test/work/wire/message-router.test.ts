@@ -41,7 +41,7 @@ for (const days of [24, 26, 49, 50, 80, -1, -30]) {
   })
 }
 
-t.test('a late frame from a previous incarnation, however old, does not fail calls to the new one', async (t) => {
+t.test("a late frame from a peer's previous incarnation does not fail calls to its new incarnation", async (t) => {
   for (const days of [0, 30]) {
     const { crew, restart } = await calling()
     const late = createFrameHead(toWireIncarnation(getPeerPort(crew.peer(0)).incarnation), 0)
@@ -63,7 +63,7 @@ t.test('a simulated dispatcher waits for its callers during shutdown, like a rea
   t.ok(tookMs >= 400 && tookMs < 450, `${tookMs} ms: the stall, and 100 ms without calls`)
 })
 
-t.test('shutdown waits up to 5 s of its grace period for a stalled caller that was declared dead', async (t) => {
+t.test('shutdown waits up to 5 s for a stalled caller that was declared dead, within the grace period', async (t) => {
   for (const [stallMs, grace, fromMs, toMs] of [
     [4_000, 30_000, 4_000, 4_200],
     [60_000, 30_000, 5_000, 5_200],
@@ -79,7 +79,7 @@ t.test('shutdown waits up to 5 s of its grace period for a stalled caller that w
   }
 })
 
-t.test('shutdown loses no calls from a stalled peer that has never called this worker', async (t) => {
+t.test("a worker's shutdown loses no calls from a stalled peer that has never called it before", async (t) => {
   const crew = await Crew.of(4)
   for (const at of [1, 3]) crew.work(at).serve('name', () => 'worker')
   await crew.sim.run(3_000)
@@ -90,7 +90,7 @@ t.test('shutdown loses no calls from a stalled peer that has never called this w
   t.equal((await crew.value(calls)).length, 8)
 })
 
-t.test('shutdown loses no calls if a caller responds to a probe but stalls before the withdrawal', async (t) => {
+t.test('shutdown loses no calls if a caller recovers briefly, then stalls before it sees the withdrawal', async (t) => {
   for (const stallMs of [300, 2_000]) {
     const crew = await Crew.of(3)
     for (const at of [1, 2]) crew.work(at).serve('name', () => 'worker')
@@ -118,7 +118,7 @@ t.test('stop() resolves even if the test does not advance the simulation', async
   await t.resolves(crew.work(1).stop())
 })
 
-t.test("stopping the peer cuts short the dispatcher's wait for its callers", async (t) => {
+t.test('peer.stop() ends the wait for callers in a dispatcher that is already shutting down', async (t) => {
   for (const stallMs of [0, 500]) {
     const crew = await Crew.of(2)
     crew.work(1).serve('name', () => 'worker')
@@ -132,7 +132,7 @@ t.test("stopping the peer cuts short the dispatcher's wait for its callers", asy
   }
 })
 
-t.test("a dispatcher created during a partition finds the other side's workers once it heals", async (t) => {
+t.test('a dispatcher created during a partition finds the workers on the other side after it heals', async (t) => {
   const crew = await Crew.of(1)
   crew.work(0).serve('echo', (value) => value)
   const withdraw = crew.work(0).serve('old', () => undefined)

@@ -62,7 +62,7 @@ for (const [who, blocked] of Object.entries({ caller: 0, worker: 1 })) {
   })
 }
 
-t.test('a call to a stalled, disconnected worker fails if it crashes or stays silent too long', async (t) => {
+t.test('a call to a stalled, disconnected worker fails if the worker crashes or stays silent too long', async (t) => {
   for (const [silent, withinMs] of [
     [false, 5_000],
     [true, 8_000],
@@ -104,7 +104,7 @@ t.test('a worker resends a response only until the caller has acknowledged it', 
   }
 })
 
-t.test("a resent response does not settle a call made by the peer's next dispatcher", async (t) => {
+t.test('a resent response for a stopped dispatcher does not settle a call from its replacement', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('echo', (ms: number) => crew.sleep(1, ms).then(() => ms))
   await crew.sim.run(100)
@@ -116,7 +116,7 @@ t.test("a resent response does not settle a call made by the peer's next dispatc
   t.equal(await crew.value(call), 500)
 })
 
-t.test('a call is not reported as lost before its resent result arrives', async (t) => {
+t.test('a call whose result was lost with a connection waits for the resent result instead of failing', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('it', () => 'answer')
   await crew.sim.run(100)
@@ -138,7 +138,7 @@ t.test('a call is not reported as lost before its resent result arrives', async 
   t.equal(await crew.value(call), 'answer')
 })
 
-t.test('responses that exceed the resend limit remain a backlog until the caller confirms them', async (t) => {
+t.test('hasBacklog stays true until the caller acknowledges responses that were too large to keep', async (t) => {
   const probes: ((isAnswered: boolean) => void)[] = []
   const answers = new ResponseReplayBuffer(systemClock, { post: () => undefined, probe: (ended) => probes.push(ended) })
   const response = new Uint8Array(40_000)

@@ -102,14 +102,14 @@ t.test('a request survives a handler that blocks for longer than the connection 
 })
 
 for (const { version, commit } of [{ version: 'the sources', commit: undefined }, ...releases]) {
-  t.test(`a blocked worker running ${version} delivers its result`, async (t) => {
+  t.test(`a worker running ${version} delivers its result after blocking its event loop`, async (t) => {
     const { work } = await pair(t, serves, {}, commit)
     await work.waitFor('block')
     t.equal(await work.request('block', blockMs), 'done')
     t.equal(await work.request('block', 0), 'done')
   })
 
-  t.test(`a blocked caller running ${version} receives its result`, async (t) => {
+  t.test(`a caller running ${version} receives its result after blocking its event loop`, async (t) => {
     const calls = `
       const work = new Dispatcher(peer)
       await work.waitFor('large')
@@ -126,13 +126,13 @@ for (const { version, commit } of [{ version: 'the sources', commit: undefined }
   })
 }
 
-t.test('gather receives the result of a blocked worker in a cluster with a network key', async (t) => {
+t.test('gather() receives the result of a worker whose event loop is blocked, with a network key set', async (t) => {
   const { work } = await pair(t, serves, { network: 'a secret that only this test knows' })
   await work.waitFor('block')
   t.strictSame([...(await work.gather('block', blockMs).result()).results.values()], ['done'])
 })
 
-t.test("an HTTP client gets a blocked worker's result, directly or through another peer", async (t) => {
+t.test('an HTTP client gets the result of a blocked worker, directly or via another peer', async (t) => {
   const { peer, work } = await pair(t, serves, { http: true })
   await work.waitFor('block')
   for (const name of [peer.name, ...peer.livePeers()]) {
@@ -142,7 +142,7 @@ t.test("an HTTP client gets a blocked worker's result, directly or through anoth
   }
 })
 
-t.test('a servent job receives the response of a blocked node', async (t) => {
+t.test('a Servent job receives the response from a node whose event loop is blocked', async (t) => {
   const code = `
     const { Servent } = await import('${entryPointUrl('telepathine/servent')}')
     const servent = new Servent({ peer })
@@ -164,7 +164,7 @@ t.test('a servent job receives the response of a blocked node', async (t) => {
   t.strictSame(answers, ['done', 'done'])
 })
 
-t.test('a mapper gets the result of a blocked agent', async (t) => {
+t.test('a Nanite mapper receives the result from an agent whose event loop is blocked', async (t) => {
   const code = `
     const { Actor, Agent } = await import('${entryPointUrl('telepathine/nanite')}')
     class Slow extends Actor { static expose = ['block']; block(ms) { return block(ms) } }
@@ -177,7 +177,7 @@ t.test('a mapper gets the result of a blocked agent', async (t) => {
   }
 })
 
-t.test('a call fails with ERR_PEER_LOST when its blocked worker is killed', async (t) => {
+t.test('a call fails with ERR_PEER_LOST if its worker is killed while its event loop is blocked', async (t) => {
   const { peer, script, work } = await pair(t, serves)
   await work.waitFor('block')
   const call = work.request('block', 60_000)

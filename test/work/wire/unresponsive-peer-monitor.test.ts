@@ -23,7 +23,7 @@ async function blocking(peers: number) {
   return { crew, sim: crew.sim, caller: crew.work(0), runs }
 }
 
-t.test('a blocked worker gets no new calls, then delivers its result and is available immediately', async (t) => {
+t.test('a stalled worker gets no new calls, but delivers its result and accepts calls once it recovers', async (t) => {
   const { crew, sim, caller } = await blocking(2)
   const both = crew.watch(caller.request('block', [10_000]).then(() => caller.request('block', [0])))
   await sim.run(8_000)
@@ -32,7 +32,7 @@ t.test('a blocked worker gets no new calls, then delivers its result and is avai
   t.type(both.value, Buffer)
 })
 
-t.test('a blocked caller gets its result', async (t) => {
+t.test('a stalled caller receives its result when it recovers', async (t) => {
   const { crew, sim, caller } = await blocking(2)
   crew.work(1).serve('slow', (_, { signal }) => crew.sleep(1, 8_000).then(() => signal.aborted))
   await sim.run(100)
@@ -43,7 +43,7 @@ t.test('a blocked caller gets its result', async (t) => {
   t.equal(call.value, false)
 })
 
-long('an idempotent call to a blocked worker is also sent elsewhere, and the first result wins', async (t) => {
+long('an idempotent call to a stalled worker is also sent to another worker, and the first result wins', async (t) => {
   const cases = [
     [10_000, 0],
     [10_000, 20_000, 20_000],
@@ -60,7 +60,7 @@ long('an idempotent call to a blocked worker is also sent elsewhere, and the fir
   }
 })
 
-t.test('a call to a blocked worker fails if its process or machine dies, or it stays silent too long', async (t) => {
+t.test('a call to a stalled worker fails if it crashes, its machine dies or it stays silent too long', async (t) => {
   for (const [silent, withinMs] of [
     [false, 20],
     [true, 8_000],
@@ -76,7 +76,7 @@ t.test('a call to a blocked worker fails if its process or machine dies, or it s
   }
 })
 
-t.test('the unresponsiveness limit applies to each stall, not to the whole call', async (t) => {
+t.test('the time limit for an unresponsive worker applies to each stall, not to the whole call', async (t) => {
   const { crew, sim, caller } = await blocking(2)
   crew.work(1).serve('long', () => crew.sleep(1, 1.5 * maxSilenceMs).then(() => 'done'))
   await sim.run(100)
