@@ -77,7 +77,8 @@ export class Trash implements BackupStore {
     this.#owner = owner
     this.#limits = limits
     const { dir, journal } = owner
-    this.#dirNamePrefix = `${journalPrefix}trash-${truncateToBytes(basename(dir), 60)}-${shortHash(basename(journal), 8)}-`
+    const shortName = truncateToBytes(basename(dir), 60)
+    this.#dirNamePrefix = `${journalPrefix}trash-${shortName}-${shortHash(basename(journal), 8)}-`
     this.#cancelSweeps = every(systemClock, Math.min(maxSweepIntervalMs, limits.maxAgeMS), () => this.#sweep())
     this.#sweep()
     if (journal === '' || !isInside(journal, dir)) return

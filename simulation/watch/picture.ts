@@ -123,7 +123,8 @@ class FilmRenderer {
   #drawPartitionLine(): string[] {
     const { healedMs } = this.#film
     if (healedMs === undefined) return []
-    const line = `d="M${roundToTenth(this.#partitionX)} ${centerY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
+    const lineX = roundToTenth(this.#partitionX)
+    const line = `d="M${lineX} ${centerY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
     const shown = this.#timeline.showBetween(0, this.#timing.realAt(healedMs))
     return [`<path ${line} stroke="${colors.dim}"/>`, `<path ${line} stroke="${colors.bad}" stroke-width="3"${shown}/>`]
   }
@@ -174,7 +175,8 @@ class FilmRenderer {
     const control = pointTowards(middle, arrow.from < arrow.to ? to : from, Math.PI / 2, 90 * (rank - 1))
     const [start, tip] = [pointTowards(from, control, 0, gap), pointTowards(to, control, 0, gap)]
     const [left, right] = [0.45, -0.45].map((angle) => formatPoint(pointTowards(tip, control, angle, 9)))
-    const path = `M${formatPoint(start)}Q${formatPoint(control)} ${formatPoint(tip)}L${left} ${formatPoint(tip)} ${right}`
+    const tipPoint = formatPoint(tip)
+    const path = `M${formatPoint(start)}Q${formatPoint(control)} ${tipPoint}L${left} ${tipPoint} ${right}`
     const share = 0.5 + 0.15 * (rank - 1) * (arrow.from < arrow.to ? 1 : -1)
     return [
       path,
