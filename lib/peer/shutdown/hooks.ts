@@ -1,4 +1,7 @@
-/** The registry of all shutdown hooks. `peer-shutdown.ts` defines their order and time limits. */
+/**
+ * The registry of all shutdown hooks. `peer-shutdown.ts` and `layer-shutdown.ts` define their order and time limits.
+ * The table in ARCHITECTURE.md, under "Shutdown hooks", lists the hooks that each way of stopping calls.
+ */
 import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 
@@ -36,7 +39,9 @@ export interface ShutdownHooks {
   abortFlush?(): void
   /** Closes the layer permanently. */
   close?(): Promise<unknown> | undefined
-  /** Kills the layer's child processes if the shutdown times out. Shutdown then waits for them to exit. */
+  /**
+   * Kills any child processes that are still running after `close` has finished or timed out, and awaits their exit.
+   */
   killProcesses?(): Promise<unknown> | undefined
 }
 
