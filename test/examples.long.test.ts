@@ -174,7 +174,7 @@ t.test('the counter example shows the same total on every peer, and loses no cli
   const again = await open(String(port), `:${port + 1}`)
   t.ok(await shows(again.page, 4), 'and it has not forgotten its own')
   await mkdir(join(newcomer.folder, `counter-${port}.json.new`))
-  t.equal(await click(again.page), 503, 'a click that cannot be stored is refused')
+  t.equal(await click(again.page), 503, 'a click that cannot be stored is rejected')
   t.ok(await shows(again.page, 4), 'and not counted')
 })
 
@@ -395,7 +395,7 @@ t.test('the cache example responds with 503 on failure, and finishes requests du
   t.match(client.text, 'content-type: text/plain')
   client.socket.write('GET /tea HTTP/1.1\r\nhost: localhost\r\n\r\n')
   await until(() => client.socket.closed)
-  t.match(client.text, /connection: close/i, 'a busy connection ends with an answer')
+  t.match(client.text, /connection: close/i, 'a busy connection closes after a response')
   t.notMatch(client.text, 'HTTP/1.1 503')
   t.equal(await script.ended, 0)
 })
@@ -571,7 +571,7 @@ t.test("the Nest transport delivers events like Nest's TCP transport, and only t
   t.strictSame(
     await collectResponses(clientOn(otherPeer, otherWork), 'echo', 1),
     { values: [1] },
-    'the dispatcher goes on',
+    'the dispatcher keeps running',
   )
 })
 
@@ -666,7 +666,7 @@ t.test('the workers example forms a cluster, and replaces a worker that dies', a
   await until(async () => (answer = await visit()).includes(' of 3, '))
   t.match(answer, /^process \d+ of 3, visit \d+$/m)
   const slow = new RawClient(t, `http://127.0.0.1:${port}/`, 'GET / HTTP/1.1\r\nhost: a\r\n\r\nGET / HTTP/1.1\r\nho')
-  t.equal(await slow.status(), 200, 'a client that never finishes its second request does not delay the end')
+  t.equal(await slow.status(), 200, 'a client that never finishes its second request does not delay the exit')
   workers.child.kill('SIGTERM')
   t.equal(await workers.ended, 0, workers.output)
 })

@@ -137,7 +137,7 @@ t.test('other peers emit the right events when a key is set, expires or is delet
   t.strictSame(b.getRemote(a.name, 'k:v'), { deep: [1] })
   t.strictSame([...b.entries(a.name)], [['k:v', { deep: [1] }]])
   t.strictSame([...a.entries()], [...b.entries(a.name)])
-  t.equal(b.get('k:v'), undefined, 'own key spaces are apart')
+  t.equal(b.get('k:v'), undefined, 'each peer has its own keys')
   await world.run(200)
   t.strictSame(heard.splice(0).sort(), [
     ['expired', a.name, 'k:v', { deep: [1] }, expiresAt],
@@ -466,7 +466,7 @@ t.test('rejects invalid keys, values and times with an error code, and changes n
     [() => a.watch('k', { buffer: 0 }), 'ERR_OPTION'],
   ]
   for (const [call, code] of refused) t.throws(call, { code }, String(call))
-  t.equal(a.set('é'.repeat(8), 'x'.repeat(98)), true, 'what just fits is taken')
+  t.equal(a.set('é'.repeat(8), 'x'.repeat(98)), true, 'an entry that just fits is accepted')
   a.set('forever', 1, Infinity)
   a.set('over', 1, world.clock.wall() - 1)
   await world.run(100)

@@ -356,7 +356,7 @@ t.test('a stopped app finishes its tasks, even if it is restarted in the meantim
   await writeFiles(a.folder, { 'apps/zoo/one': '' })
   const { status, json } = await one
   t.equal(status, 200)
-  t.not(json, two.json, 'another process has taken its place meanwhile')
+  t.not(json, two.json, 'another process has replaced it in the meantime')
   await until(() => !isAlive(json as number))
 })
 

@@ -74,7 +74,7 @@ t.test('done() waits until all tasks finish or the timeout expires', async (t) =
   t.equal(await durationOf(() => tasks.waitUntilEmpty(100)), 0, 'there is none')
   const added = [add(), add()]
   t.equal(await durationOf(() => tasks.waitUntilEmpty(100)), 100)
-  t.strictSame(tasks.ids, [1, 2], 'they go on')
+  t.strictSame(tasks.ids, [1, 2], 'the tasks continue')
   setTimeout(() => tasks.handleResponse(1, 'a'), 20)
   setTimeout(() => tasks.handleResponse(2, 'b'), 50)
   t.equal(await durationOf(() => tasks.waitUntilEmpty(100)), 50)

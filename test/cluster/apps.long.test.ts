@@ -182,7 +182,7 @@ t.test('killing an app process fails its non-idempotent tasks, and killing its p
   one.child.kill('SIGKILL')
   await one.ended
   await gone(last.pid)
-  t.pass('its worker ends when the peer is killed')
+  t.pass('its worker exits when the peer is killed')
 })
 
 t.test('a large app can be deployed, updated and rolled back, and a bad signature is reported', async (t) => {

@@ -86,7 +86,7 @@ t.test('a peer that trusts only the new CA can join peers that still trust both 
   t.equal(newcomer.getRemote(seed.name, 'kept'), 1)
 })
 
-for (const fate of ['has left', 'is cut off', 'still reaches the seed'] as const) {
+for (const fate of ['has left', 'is partitioned', 'still reaches the seed'] as const) {
   t.test(`a peer finishes its initial sync without the log of an untrusted peer that ${fate}`, options, async (t) => {
     const { trusting, switched, next } = rotation()
     const seed = await start(t, trusting)
@@ -117,7 +117,7 @@ t.test('rekey() does not start a new incarnation for a renewed or invalid certif
   await captureWarnings(() => a.rekey({ ...certificate(second, [-9, -1]), ca }))
   a.rekey({ ...certificate(first), ca })
   await allConverse(a, b, await start(t, tls, b))
-  t.equal(incarnations, 1, 'only the newcomer')
+  t.equal(incarnations, 1, 'only the joining peer')
 })
 
 t.test('rekey() warns only about certificates that other peers would reject', options, async (t) => {
@@ -147,5 +147,5 @@ t.test('rekey() warns only about certificates that other peers would reject', op
   const sound = [through(middle), { ...below, ca: middle.cert + root.cert }, { ...plain, ca: expired.cert + root.cert }]
   for (const tls of sound) t.strictSame(await captureWarnings(() => peer.rekey(tls)), [])
   for (const tls of sound) t.equal(await trialHandshake(tls), undefined)
-  await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a sound certificate ends the trouble')
+  await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a valid certificate fixes the problem')
 })

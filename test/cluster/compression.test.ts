@@ -41,9 +41,9 @@ async function sync(t: Test, sourceOptions: TelepathineOptions, joinerOptions: T
 }
 
 for (const [name, sourceOptions, joinerOptions] of [
-  ['the joining peer asks', {}, { compress: true }],
-  ['the source asks', { compress: true }, {}],
-  ['peers use a key', withKey, withKey],
+  ['the joining peer enables compression', {}, { compress: true }],
+  ['the donor enables compression', { compress: true }, {}],
+  ['peers use a network key', withKey, withKey],
   ['peers use certificates', withCertificates, withCertificates],
 ] as const) {
   t.test(`the initial sync is compressed in both directions if ${name}`, async (t) => {
@@ -57,8 +57,8 @@ for (const [name, sourceOptions, joinerOptions] of [
 for (const [name, sourceOptions, joinerOptions] of [
   ['by default', {}, {}],
   ['with the wan preset', { preset: 'wan' }, { preset: 'wan' }],
-  ['if the source forbids it', { compress: false }, { compress: true }],
-  ['if the joining peer forbids it', { compress: true }, { compress: false }],
+  ['if the donor disables compression', { compress: false }, { compress: true }],
+  ['if the joining peer disables compression', { compress: true }, { compress: false }],
 ] as const) {
   t.test(`nothing is compressed ${name}`, async (t) => {
     for (const peer of await sync(t, sourceOptions, joinerOptions)) t.strictSame(await savedBytes(peer), nothing)

@@ -72,7 +72,7 @@ class Deployment {
 
 const deploys: Record<string, [deploy: (deployment: Deployment) => Promise<void>, peakPods: number]> = {
   'a rolling deploy': [(each) => each.roll((pod) => each.sim.restart(each.sim.peers.indexOf(pod))), 4],
-  'a restart of the same objects': [(each) => each.roll((pod) => pod.start()), 4],
+  'restarting the same peer objects': [(each) => each.roll((pod) => pod.start()), 4],
   'a surge deploy': [(each) => each.surge(2), 6],
   'a blue-green deploy': [(each) => each.surge(4), 8],
 }

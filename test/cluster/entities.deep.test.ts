@@ -6,7 +6,7 @@ import { replaceJoinAndKill } from './fixtures/entities/story.js'
 t.setTimeout(fileTimeoutMs)
 t.jobs = 2
 
-for (const engine of ['folder', 'PostgreSQL'] as const) {
+for (const engine of ['file', 'PostgreSQL'] as const) {
   const options = { skip: engine === 'PostgreSQL' && (noPostgres ?? false), timeout: 900_000 }
   t.test(
     `${engine}: eight entity hosts lose no acknowledged writes during a deploy, a scale-up and crashes`,

@@ -120,7 +120,7 @@ async function attack(t: Test, port: number, relay: Relay, name: string): Promis
 
 for (const [title, key] of [
   ['with a network key', network],
-  ['without one', ''],
+  ['without a network key', ''],
 ] as const) {
   t.test(`a peer ${title} withstands hostile traffic and keeps serving its cluster`, async (t) => {
     const options = key === '' ? {} : { network: key }
@@ -176,13 +176,13 @@ function invalidCompression(name: string): [title: string, stream: Uint8Array[],
   const bulkChunk = compressedZeros(maxChunkBytes, maxChunkBytes / 8, bulkBit + moreBit)
   const bulk = [...Array<Buffer>(maxFrameBytes / maxChunkBytes).fill(bulkChunk), compressedZeros(2_048, 256, bulkBit)]
   return [
-    ['without negotiation', [declined, valid], 'malformed', /^unexpected compressed chunk$/],
-    ['before the hello', [preamble, valid], 'malformed', /^unexpected compressed chunk$/],
-    ['truncated', [negotiated, truncated], 'malformed', /^truncated compressed chunk$/],
-    ['corrupt', [negotiated, corrupt], 'malformed', /^corrupt compressed chunk$/],
+    ['was not negotiated', [declined, valid], 'malformed', /^unexpected compressed chunk$/],
+    ['precedes the hello', [preamble, valid], 'malformed', /^unexpected compressed chunk$/],
+    ['is truncated', [negotiated, truncated], 'malformed', /^truncated compressed chunk$/],
+    ['is corrupt', [negotiated, corrupt], 'malformed', /^corrupt compressed chunk$/],
     ['expands more than 8 times', [negotiated, compressedZeros(8_001, 1_000)], 'size', /expands to more than 8000$/],
     ['expands to 256 MiB', [negotiated, compressedZeros(256 << 20, 60_000)], 'size', /expands to more than 65536$/],
-    ['too small', [negotiated, compressedZeros(2_047, 256)], 'malformed', /expands to only 2047$/],
+    ['is too small', [negotiated, compressedZeros(2_047, 256)], 'malformed', /expands to only 2047$/],
     ['exceeds maxFrameBytes', [negotiated, ...bulk], 'size', new RegExp(`^frame of more than ${maxFrameBytes} bytes$`)],
   ]
 }
@@ -196,7 +196,7 @@ t.test('an invalid compressed chunk closes only its own connection, and its caus
   const before = health()
 
   for (const [title, stream, kind, reason] of invalidCompression(`127.0.0.1:${await freePorts(1)}`)) {
-    await t.test(title, async (t) => {
+    await t.test(`rejects a compressed chunk that ${title}`, async (t) => {
       const { rejections } = health()
       // Keep the test's end of the socket open, so that only the peer can close the connection.
       const socket = open(t, port)

@@ -97,7 +97,7 @@ t.test('eight IPv6-only processes start concurrently and survive a rolling deplo
     processes.get(host)?.child.kill('SIGTERM')
     await t.resolves(cluster.answers(host, '/readyz', 503), `process ${host} drains`)
   }
-  for (const host of old) t.equal(await processes.get(host)?.ended, 0, `process ${host} has ended`)
+  for (const host of old) t.equal(await processes.get(host)?.ended, 0, `process ${host} has exited`)
   await t.resolves(cluster.unite(listed), 'the new processes are one cluster')
   t.strictSame(await cluster.peersOf(9, 'left'), old.map(cluster.nameOf).sort(), 'the old ones have left')
   for (const host of old) {

@@ -24,7 +24,7 @@ function behindFirewall(t: Test, count: number, layout: Layout = {}): Hosts | un
   if (typeof hosts === 'string') return void t.pass('skipped', { skip: `LEFT OUT: ${hosts}` })
   const why = hosts.startFirewall()
   if (why === undefined) return hosts
-  return void t.pass('skipped', { skip: `LEFT OUT: this machine has no firewall (nft: ${why})` })
+  return void t.pass('skipped', { skip: `LEFT OUT: no firewall is available (nft: ${why})` })
 }
 
 function nameOf(hosts: Hosts, host: number): string {
@@ -67,7 +67,7 @@ t.test('a worker that can send but not receive is declared dead once, and rejoin
       const last = await nextRound(worker, (round) => round.received[deafName]! >= received[deafName]! + 20)
       t.strictSame(changesOf(last), [`stop ${deafName}`], 'a healthy worker drops only the deaf one, once')
       const outcomes = new Set(roundsOf(worker, from).flatMap((round) => round.outcomes))
-      t.strictSame([...outcomes], healthyNames, 'the healthy workers answer all keyed calls')
+      t.strictSame([...outcomes], healthyNames, 'the healthy workers respond to all keyed calls')
     }),
   )
 
@@ -86,7 +86,12 @@ const writes = sizes.flatMap((bytes) => [`value ${bytes}`, `event ${bytes}`])
 
 const smallLinks = [
   { about: 'IPv4', family: 4, key: [], fragment: 'ip frag-off & 0x3fff != 0' },
-  { about: 'IPv6 and a key', family: 6, key: ['a key for all hosts'], fragment: 'ether type ip6 exthdr frag exists' },
+  {
+    about: 'IPv6 and a network key',
+    family: 6,
+    key: ['a key for all hosts'],
+    fragment: 'ether type ip6 exthdr frag exists',
+  },
 ] as const
 
 for (const { about, family, key, fragment } of smallLinks) {
@@ -97,7 +102,8 @@ for (const { about, family, key, fragment } of smallLinks) {
     const start = (host: number): Script =>
       hosts.run(host, quietWriter, hosts.addressOf(host), nameOf(hosts, 1), ...key)
     const [writer, readers] = [start(1), [2, 3].map(start)]
-    for (const peer of [writer, ...readers]) t.ok(await peer.prints((lines) => lines.includes('quiet')), 'a peer rests')
+    for (const peer of [writer, ...readers])
+      t.ok(await peer.prints((lines) => lines.includes('quiet')), 'a peer becomes idle')
 
     for (const write of writes) {
       writer.child.stdin?.write(`${write}\n`)

@@ -32,7 +32,7 @@ t.test('peers on separate machines handle network failures', async (t) => {
   })
 
   const why = hosts.startFirewall()
-  const skip = why !== undefined && `LEFT OUT: this machine has no firewall (nft: ${why})`
+  const skip = why !== undefined && `LEFT OUT: no firewall is available (nft: ${why})`
 
   await t.test('peers replace their connections after a firewall loses its connection state', { skip }, async (t) => {
     hosts.block('meta l4proto tcp')

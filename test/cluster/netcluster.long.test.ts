@@ -71,7 +71,7 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
 t.test('servers on two machines find each other by multicast and forward only the configured channels', async (t) => {
   const refusal = wire(t)
   if (refusal !== undefined) {
-    t.pass('skipped', { skip: `no network namespaces here: ${refusal}` })
+    t.pass('skipped', { skip: `network namespaces are unavailable: ${refusal}` })
     return
   }
   for (const name of names) await until(() => ip('-n', name, 'link', 'show', name).includes('state UP'))

@@ -26,8 +26,8 @@ const olds = { '1.2.0': await released(firstWithPostgres), '1.3.0': await releas
 const present: Release = { ...presentCore, ...presentWork }
 
 const cases = Object.entries(olds).flatMap(([version, old]) => [
-  { title: `${version}, in its schema`, old, first: old },
-  { title: `${version}, in a new schema`, old, first: present },
+  { title: `${version} with its own schema`, old, first: old },
+  { title: `${version} with the current schema`, old, first: present },
 ])
 
 for (const { title, old, first } of cases) {

@@ -120,11 +120,11 @@ t.test("the guide's web service survives rolling deploys and a database restart 
     const repeated = begun.length - new Set(begun).size
     const { sent, failures } = load
     t.comment(`${name}: ${sent} requests, ${failures.length} failed, ${repeated} repeated`, ...new Set(failures))
-    t.ok(begun.length > 0 && repeated === 0, `${name}: no POST begins twice`)
+    t.ok(begun.length > 0 && repeated === 0, `${name}: no POST starts twice`)
     t.strictSame(
       load.cutOff.filter((id) => begun.includes(`began ${id}`)),
       [],
-      `${name}: no POST that has begun is cut off`,
+      `${name}: no POST is interrupted once it has started`,
     )
     return failures
   }
@@ -153,5 +153,5 @@ t.test("the guide's web service survives rolling deploys and a database restart 
 
   const inRestart = await underLoad('a restart of the database', () => database.restart())
   // A database write isn't retried if it may already have been sent, so each visitor can see one failure per process.
-  t.ok(inRestart.length <= visitors * running.length, 'only requests under way fail')
+  t.ok(inRestart.length <= visitors * running.length, 'only in-flight requests fail')
 })

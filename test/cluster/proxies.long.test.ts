@@ -153,6 +153,6 @@ for (const [program, folder] of programs) {
     over.abort()
     await Promise.all(clients)
     t.strictSame([...statuses.keys()].sort(), [200, 202])
-    t.equal(said, statuses.get(202), 'no POST has run twice, or without its answer')
+    t.equal(said, statuses.get(202), 'no POST ran twice, or without a response')
   })
 }

@@ -56,7 +56,9 @@ function forged(sender: string, name: string, incarnation: number, certificates:
 }
 
 for (const secured of [false, true]) {
-  const claim = secured ? 'a peer with a certificate cannot write keys of others' : 'without certificates, any peer can'
+  const claim = secured
+    ? "a peer with a certificate cannot write another peer's keys"
+    : "without certificates, any peer can write another peer's keys"
   t.test(claim, async (t) => {
     const tls = secured ? { tls: certificatesOf('one') } : {}
     const owner = await peerOn(t, [], tls)
@@ -123,7 +125,7 @@ t.test('a restarted peer signs all its data, including writes made during startu
   await ready
   const newcomer = await peerOn(t, [owner.name], { tls })
   await newcomer.joined()
-  t.ok(late > 1, `${late} turns`)
+  t.ok(late > 1, `${late} event loop iterations`)
   t.strictSame(newcomer.getRemoteKeys(owner.name).sort(), owner.keys().sort())
   t.strictSame([newcomer.map('m').size, newcomer.rejections], [late + 1, 0])
 })

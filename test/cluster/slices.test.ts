@@ -61,7 +61,7 @@ t.test("a restarted peer's old keys vanish immediately, with batched delete even
   await sim.run(3_000)
   t.strictSame(seen, [...keys, 'start', 'set key 0'])
   t.strictSame([...read], [undefined])
-  t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
+  t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in one iteration`)
 })
 
 t.test("the peer:forgotten event fires only after the delete events for all of that peer's keys", async (t) => {
@@ -75,7 +75,7 @@ t.test("the peer:forgotten event fires only after the delete events for all of t
   sim.crash(1, { silent: false })
   await sim.run(10_000)
   t.strictSame(seen, [...keys, 'forgotten'])
-  t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
+  t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in one iteration`)
 })
 
 t.test('keys and map entries that expire together vanish immediately, and their events fire in batches', async (t) => {
@@ -93,7 +93,7 @@ t.test('keys and map entries that expire together vanish immediately, and their 
   const largest = largestChange(t, reader, () => read.length)
   await sim.run(3_000)
   t.strictSame([read.length, [...new Set(read)], map.size], [200, [undefined], 0])
-  t.ok(largest() <= sliceSteps, `${largest()} notices in a turn`)
+  t.ok(largest() <= sliceSteps, `${largest()} notices in one iteration`)
 })
 
 t.test('a peer omits its shared table checksum from digests while it is still processing a mass expiry', async (t) => {
@@ -126,7 +126,7 @@ t.test('a peer that resyncs after a long partition removes the deleted keys in b
   sim.heal()
   await sim.run(10_000)
   t.strictSame([deleted, reader.getRemoteKeys(writer.name)], [keys.slice(1), ['key 0']])
-  t.ok(largest() <= 4 * sliceSteps, `${largest()} keys in a turn`)
+  t.ok(largest() <= 4 * sliceSteps, `${largest()} keys in one iteration`)
 })
 
 t.test("a map's tombstones are removed in batches", async (t) => {
@@ -138,7 +138,7 @@ t.test("a map's tombstones are removed in batches", async (t) => {
   const largest = largestChange(t, reader, bytes)
   await sim.run(20_000)
   t.equal(bytes(), 0)
-  t.ok(largest() > 0 && largest() <= allBytes / 10, `${largest()} of ${allBytes} bytes in a turn`)
+  t.ok(largest() > 0 && largest() <= allBytes / 10, `${largest()} of ${allBytes} bytes in one iteration`)
 })
 
 t.test('a peer sends a large map in batches, even while shutting down', async (t) => {
@@ -153,7 +153,7 @@ t.test('a peer sends a large map in batches, even while shutting down', async (t
   while (!reader.map('m').has('key 0')) await sim.run(1)
   await writer.stop({ timeoutMS: 5_000 })
   t.equal(reader.map('m').size, 100)
-  t.ok(largest() < 70_000, `${largest()} bytes in a turn`)
+  t.ok(largest() < 70_000, `${largest()} bytes in one iteration`)
 })
 
 t.test("a restarted peer's presence entries vanish immediately, with leave events before new joins", async (t) => {
@@ -185,7 +185,7 @@ t.test('tombstones that exceed their memory budget are garbage-collected in batc
     await sim.run(1)
   }
   // Each key uses two versions: one to set it and one to delete it.
-  t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in a turn`)
+  t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in one iteration`)
 })
 
 t.test('expired entries stop counting toward size limits even before they are removed', async (t) => {
@@ -232,7 +232,7 @@ t.test("start() rebuilds the peer's log in batches, without losing keys or event
   writer.start()
   getPeerPort(writer).clock.soon(() => getPeerPort(writer).clock.soon(() => writer.say('early', 1)))
   await sim.run(3_000)
-  t.ok(most() > 0 && most() <= 2 * sliceSteps, `${most()} keys in a turn`)
+  t.ok(most() > 0 && most() <= 2 * sliceSteps, `${most()} keys in one iteration`)
   t.strictSame([keys.filter((key) => reader.getRemote(writer.name, key) !== 'old'), heard.length], [[], 1])
 })
 
@@ -245,7 +245,7 @@ t.test('stop() frees the keys of other peers in batches', async (t) => {
   const stopped = reader.stop()
   await sim.run(1_000)
   await stopped
-  t.ok(cancel.callCount >= keys.length && most() <= 3 * sliceSteps, `${most()} of ${cancel.callCount} in a turn`)
+  t.ok(cancel.callCount >= keys.length && most() <= 3 * sliceSteps, `${most()} of ${cancel.callCount} in one iteration`)
 })
 
 t.test('an event that is still queued behind key deletions at stop() is delivered once after start()', async (t) => {
@@ -277,7 +277,7 @@ t.test('key expiry pauses at stop() and resumes after start(), so that listeners
     getPeerPort(writer).clock.soon(() => void writer.stop({ timeoutMS: 1_000 }).catch((error) => timeouts.push(error))),
   )
   await sim.run(5_000)
-  t.ok(expired.length < keys.length, 'the stop has come in the middle')
+  t.ok(expired.length < keys.length, 'the shutdown happened partway through')
   writer.start()
   await sim.run(3_000)
   t.strictSame([errors.length, timeouts, expired.toSorted()], [0, [], keys.toSorted()])

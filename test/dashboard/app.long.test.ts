@@ -487,7 +487,7 @@ t.test('an operator can diagnose and clean up a PostgreSQL queue', { skip: noPos
   // Step 5: clean up by discarding the dead letters.
   await click('button', 'dead 121')
   await click('button', 'Discard older…')
-  t.equal(await page.locator('.bulk p').count(), 0, 'a missing time is refused')
+  t.equal(await page.locator('.bulk p').count(), 0, 'a missing time is rejected')
   await page.getByLabel('Enqueued before').fill('2001-01-01T00:00')
   await click('button', 'Discard older…')
   await shows(page, '.bulk', 'There are no dead letters enqueued before 2001-01-01 00:00:00.')

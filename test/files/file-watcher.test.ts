@@ -175,7 +175,7 @@ t.test('supports a settleMS longer than the maximum setTimeout delay', async (t)
     const waits = () => until(() => clock.countTimers() > 0)
     await waits()
     clock.tick(29 * dayMs)
-    t.equal(clock.countTimers(), 1, 'the wait goes on')
+    t.equal(clock.countTimers(), 1, 'it is still waiting')
     await until(() => {
       clock.tick(dayMs)
       return told.length > 0

@@ -2,7 +2,7 @@ import t from 'tap'
 import { fileNameError, pathError } from '../../lib/files/name.js'
 
 const refused: Record<string, string[]> = {
-  'the way out': ['..', '../x', 'a/../../x', 'a/..', '.', './a', 'a/./b'],
+  'paths with "." or ".." segments': ['..', '../x', 'a/../../x', 'a/..', '.', './a', 'a/./b'],
   'absolute paths': [
     '/',
     '/etc/passwd',
@@ -15,13 +15,35 @@ const refused: Record<string, string[]> = {
     'a\\..\\b',
     '\\\\?\\C:\\x',
   ],
-  'empty parts': ['', 'a//b', 'a/'],
+  'empty path segments': ['', 'a//b', 'a/'],
   'control characters': ['a\0', '\0', 'a\u0000.txt', 'a\nb', 'a\u007fb', '\u001b[31m'],
-  'what Windows reads otherwise': ['a:stream', 'a?', 'a*', 'a|b', '"a"', '<a>', 'a.', 'a ', 'a./b', '... '],
-  devices: ['CON', 'con', 'nul.txt', 'dir/NUL', 'COM1', 'lpt9.log', 'aux.tar.gz', 'CONIN$', 'com¹', 'nul .txt'],
-  'half a character': ['a\ud800', '\udc00b'],
-  'what is too long': ['x'.repeat(256), 'ü'.repeat(128), 'x/'.repeat(600) + 'x'],
-  'files being written': ['.telepathine-partial-abc', 'a/.telepathine-partial-abc'],
+  'names that Windows interprets differently': [
+    'a:stream',
+    'a?',
+    'a*',
+    'a|b',
+    '"a"',
+    '<a>',
+    'a.',
+    'a ',
+    'a./b',
+    '... ',
+  ],
+  'Windows device names': [
+    'CON',
+    'con',
+    'nul.txt',
+    'dir/NUL',
+    'COM1',
+    'lpt9.log',
+    'aux.tar.gz',
+    'CONIN$',
+    'com¹',
+    'nul .txt',
+  ],
+  'lone surrogates': ['a\ud800', '\udc00b'],
+  'names and paths that are too long': ['x'.repeat(256), 'ü'.repeat(128), 'x/'.repeat(600) + 'x'],
+  'the names of partially written files': ['.telepathine-partial-abc', 'a/.telepathine-partial-abc'],
 }
 
 for (const [what, names] of Object.entries(refused)) {
@@ -63,7 +85,7 @@ t.test("pathError() applies the given platform's rules, and rejects paths that e
     t.type(pathError(path, 'win32'), 'string', path)
   }
   for (const path of [
-    ...(refused['the way out'] ?? []),
+    ...(refused['paths with "." or ".." segments'] ?? []),
     '/',
     '/etc/passwd',
     '',

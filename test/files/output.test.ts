@@ -240,7 +240,7 @@ t.test("after a restart, waits 30 s to remove a deleted file if its sender doesn
 const replacements: Record<string, (folder: string) => Promise<unknown>> = {
   removed: (folder) => rm(folder, { recursive: true }),
   replaced: (folder) => rename(folder, `${folder}-old`).then(() => mkdir(folder)),
-  'replaced by a link': async (folder) => {
+  'replaced by a symlink': async (folder) => {
     await rename(folder, `${folder}-old`)
     await mkdir(`${folder}-new`)
     await symlink(`${folder}-new`, folder)

@@ -23,6 +23,6 @@ for (const [First, Second, keyPrefix, name, count] of [
       captureWarnings(async () => (await new Second(peer, path, { keyPrefix }).ready()).close())
     t.equal((await open(join(folder, name))).filter((text) => text.includes('keyPrefix "file:"')).length, count)
     await first.close()
-    t.strictSame(await open(await emptyFolder(t)), [], 'a closed folder does not count')
+    t.strictSame(await open(await emptyFolder(t)), [], 'a closed directory is ignored')
   })
 }

@@ -164,7 +164,7 @@ t.test(`every write and deletion is replicated or reported, with seed ${seed}`, 
 
   let left: string[] = []
   await until(async () => (left = await faults()).length === 0 || sleep(100, false)).catch(() => undefined)
-  t.strictSame(left, [], 'all folders are as the log says')
+  t.strictSame(left, [], 'all directories match the log')
   await Promise.all(members.map((member) => end(member, 'SIGKILL')))
   t.strictSame(crashes, [], 'no process failed')
 

@@ -136,12 +136,12 @@ t.test('replaces a directory with a file, or vice versa, only if no file would b
   t.equal(await folder.remove('a'), true)
   await folder.write('a/b', bytes('b'), 1)
   await t.rejects(folder.write('a', bytes('a'), 1), { code: 'ERR_DENIED', message: /a directory is in the way/ })
-  t.equal(await folder.remove('a'), false, 'a folder is not removed as if it were a file')
+  t.equal(await folder.remove('a'), false, 'a directory is not removed as if it were a file')
   t.strictSame(await filesOf(root), { 'a/b': 'b' })
   await folder.remove('a/b')
   await mkdir(join(root, 'a'))
   await folder.write('a', bytes('a'), 1)
-  t.strictSame(await filesOf(root), { a: 'a' }, 'an empty folder gives way')
+  t.strictSame(await filesOf(root), { a: 'a' }, 'an empty directory is replaced')
 })
 
 t.test('removes only the directories that a deletion leaves empty', async (t) => {

@@ -642,8 +642,8 @@ t.test('reports a file that is replaced by a symlink, and other peers keep it un
 for (const [when, first] of [
   ['offline', 'chmod'],
   ['offline', 'edit'],
-  ['unheard', 'chmod'],
-  ['unheard', 'edit'],
+  ['out of contact', 'chmod'],
+  ['out of contact', 'edit'],
 ]) {
   t.test(`merges a concurrent chmod and edit (${first} while the peer is ${when})`, { skip: isWindows }, async (t) => {
     const peers = new Peers()
@@ -686,7 +686,7 @@ for (const [when, first] of [
 
 for (const at of ['', 'sub']) {
   for (const isLive of [false, true]) {
-    const title = `a volume that returns at "/${at}" ${isLive ? 'in a run' : 'between runs'} reverts nothing`
+    const title = `remounting a volume at "/${at}" ${isLive ? 'while running' : 'between runs'} reverts no changes`
     // Windows can't rename a directory while anything in it is open or watched.
     t.test(title, { skip: isWindows && isLive }, async (t) => {
       const [peers, hidden] = [new Peers(), await emptyFolder(t)]

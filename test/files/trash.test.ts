@@ -74,7 +74,7 @@ t.test("a full trash evicts a file's older copies first, and evicts nothing for 
   t.match(warnings, [/"large" are not kept; raise the trash.maxSize/])
   await Promise.all(['a', 'c'].map((name) => write(name, '1', '2')))
   t.strictSame(await trashed(state), ['a=1', 'busy=4', 'c=1'])
-  t.equal(readdirSync(top()).length, 3, 'no empty folder stays')
+  t.equal(readdirSync(top()).length, 3, 'no empty directory remains')
 })
 
 for (const units of [{ bsize: 2 ** 20, frsize: 4_096 }, { bsize: 4_096, frsize: 0 }, { bsize: 4_096 }]) {

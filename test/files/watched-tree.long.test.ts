@@ -10,7 +10,7 @@ for (const [what, source, then] of [
   ['volume', '-t tmpfs none', 'true'],
   ['bind mount', '--bind $(mktemp -d -p .)', 'true'],
   ['volume whose mount point is removed', '-t tmpfs none', 'rmdir'],
-  ['volume whose mount point has a file', '-t tmpfs none', 'mktemp -p'],
+  ['volume whose mount point contains a file', '-t tmpfs none', 'mktemp -p'],
 ]) {
   t.test(
     `unmounting a ${what} doesn't unpublish its files`,

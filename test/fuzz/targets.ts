@@ -114,7 +114,7 @@ function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): 
       sent += length
       frame.sent(Buffer.concat(parts))
     }
-    assert.ok(sent <= 1 << 20, `${sent} bytes in answer to ${bytes.length}`)
+    assert.ok(sent <= 1 << 20, `${sent} bytes in response to ${bytes.length}`)
     assert.ok(machine.view.peers('all').length <= limits.maxPeers + 1)
     for (const notice of notices) assert.ok(!('peer' in notice) || notice.peer !== name, `${notice.kind} in our name`)
     assert.deepEqual(

@@ -364,7 +364,7 @@ t.test('peers detect when members fail, leave or return', async (t) => {
     cluster.until(() => others.some(isSuspected), 5_000)
     t.ok(
       others.every((other) => other.live().includes(suspect.name)),
-      'a suspect counts as alive',
+      'a suspect is treated as alive',
     )
     suspect.silent = false
     t.ok(cluster.until(() => !others.some(isSuspected), 2_000) < 600)

@@ -24,7 +24,10 @@ t.test("the dashboard serves only web assets, and Dashboard.load() returns undef
   for (const accepted of ['gzip', 'br, gzip;q=0.5', 'gzip;q=1']) t.equal(isGzipped(accepted), true, accepted)
   for (const accepted of ['br', 'gzip;q=0', 'gzip; q=0.0, br']) t.equal(isGzipped(accepted), false, accepted)
   t.equal(isGzipped(), false)
-  const exchange = { request: { headers: {} }, response: { writeHead: () => undefined, end: () => t.fail('answered') } }
+  const exchange = {
+    request: { headers: {} },
+    response: { writeHead: () => undefined, end: () => t.fail('a response was sent') },
+  }
   for (const name of ['secrets.env', 'index.html', 'nothing', '../full/secrets.env']) {
     t.equal(loaded?.file(exchange as never, name), false, name)
   }

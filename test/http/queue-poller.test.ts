@@ -46,7 +46,7 @@ t.test('callers wait at most a second for the engine, and no new query starts wh
   t.equal(answers.length, 1)
   answers[0]?.resolve(info(1))
   await new Promise((resolve) => setImmediate(resolve))
-  t.strictSame(await poller.query(), info(1), 'the late answer')
+  t.strictSame(await poller.query(), info(1), 'the late response')
   t.equal(await first, undefined)
   pass(10_000)
   void poller.query()

@@ -38,7 +38,7 @@ t.test('a counter sums the increments of all peers, including departed ones', as
   t.strictSame(
     [a, late].map((peer) => peer.counter('served').value),
     [28.5, 28.5],
-    'its share goes on',
+    'it continues with its share',
   )
   t.throws(() => a.counter('served').add(NaN), { code: 'ERR_VALUE' })
   await world.stop()

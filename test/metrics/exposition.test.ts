@@ -99,7 +99,7 @@ t.test("metrics count a peer's writes, calls and traffic", async (t) => {
   t.equal(valueOf(there, 'heard_total', { kind: 'say' }), 1)
   t.equal(valueOf(there, 'keys', { owner: 'others' }) - valueOf(before, 'keys', { owner: 'others' }), 1)
   const arrived = valueOf(there, 'update_delay_seconds_count') - valueOf(before, 'update_delay_seconds_count')
-  t.ok(arrived >= 1 && arrived <= 2, 'a value that was deleted at once may never be sent')
+  t.ok(arrived >= 1 && arrived <= 2, 'a value that was deleted immediately may never be sent')
   t.ok(valueOf(there, 'update_delay_seconds_sum') < 0.1)
   t.equal(valueOf(here, 'lag_seconds'), 0)
 

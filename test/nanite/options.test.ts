@@ -105,7 +105,7 @@ t.test('rejects an invalid peer, and a second agent on the same peer', async (t)
   new Agent(cluster.peer(0)).register(new Mock())
   await cluster.sim.run(10_000)
   const { results } = await cluster.answer('/mock/list')
-  t.strictSame(results, { [cluster.name(0)]: [1, 2, 3] }, 'another agent can follow after a stop')
+  t.strictSame(results, { [cluster.name(0)]: [1, 2, 3] }, 'another agent can start after a shutdown')
 })
 
 t.test('an agent rejects an invalid status_proc, tag, security policy or grace option', async (t) => {

@@ -581,7 +581,7 @@ t.test('a connection is not replaced as long as the peer responds', async (t) =>
     await a.until('frame', (event) => a.all('frame').indexOf(event) === asked - 1)
   }
   t.equal(relay.connections, 1)
-  t.strictSame(b.all('unanswered'), [], 'an answer needs no answer itself')
+  t.strictSame(b.all('unanswered'), [], 'a response needs no response of its own')
 })
 
 t.test('an idle connection is closed unless its peer was passed to keep()', async (t) => {
@@ -736,7 +736,7 @@ t.test('a transport uses both loopback addresses when localhost resolves to ::1 
   const localhost = { address: 'localhost', bind: 'localhost' }
   const isRefused = (port: number, host: string) => t.rejects(once(connect(port, host), 'connect'), /ECONNREFUSED/)
 
-  for (const [name, security] of [['plain', () => ({})] as const, ['sealed', keyed.open] as const]) {
+  for (const [name, security] of [['plain', () => ({})] as const, ['encrypted', keyed.open] as const]) {
     await t.test(`exchanges ${name} datagrams and frames on both loopback addresses`, async (t) => {
       const a = await openTransport(t, { ...localhost, ...security() })
       for (const [host, written] of [['::1', '[::1]'] as const, ['127.0.0.1', '127.0.0.1'] as const]) {

@@ -62,27 +62,63 @@ const long = /is a duration in milliseconds, got 315360000000, which looks like 
 const passed = /^expiresAt must be unix time in milliseconds, .* This time is in the past$/
 
 const calls: readonly Row[] = [
-  ['after with a text', /^ms of after\(\) must be a number, got "20"/, (scene) => timer(scene, 'after', '20', [20])],
-  ['every with a text', /^ms of every\(\) .* it is treated as 20$/, (scene) => timer(scene, 'every', '20', [20, 40])],
-  ['after with null', /got null; it is treated as 0$/, (scene) => timer(scene, 'after', null, [0])],
-  ['say for ten years', long, (scene) => event(scene, tenYears)],
-  ['say with a text', /^durationMS must be a number, got "5000"/, (scene) => event(scene, '5000')],
-  ['say with null', /^durationMS must be a number, got null/, ({ a }) => a.say('e', 1, null as never, true)],
-  ['set with the time 0', passed, (scene) => expiry(scene, 0)],
-  ['set with a duration', passed, (scene) => expiry(scene, 60_000)],
-  ['set with a negative time', passed, (scene) => expiry(scene, -Infinity)],
-  ['watch with a number', /^options of watch\(\) must be an object/, ({ a }) => a.watch('k', 5 as never)],
-  ['stop with a number', /^options of stop\(\) must be an object/, ({ a, world }) => world.settle(a.stop(5 as never))],
-  ['stop with null', undefined, ({ a, world }) => world.settle(a.stop(null as never))],
-  ['request for ten years', long, (scene) => work(scene, (w) => w.request('echo', 1, { timeout: tenYears }))],
-  ['gather for ten years', long, (scene) => work(scene, (w) => w.gather('echo', 1, { ttl: tenYears }).result())],
-  ['waitFor for ten years', long, (scene) => work(scene, (w) => w.waitFor('echo', { timeout: tenYears }))],
-  ['a grace of ten years', long, (scene) => work(scene, (w) => w.stop({ grace: tenYears }))],
+  [
+    'after() with a string',
+    /^ms of after\(\) must be a number, got "20"/,
+    (scene) => timer(scene, 'after', '20', [20]),
+  ],
+  [
+    'every() with a string',
+    /^ms of every\(\) .* it is treated as 20$/,
+    (scene) => timer(scene, 'every', '20', [20, 40]),
+  ],
+  ['after() with null', /got null; it is treated as 0$/, (scene) => timer(scene, 'after', null, [0])],
+  ['say() with a duration of ten years', long, (scene) => event(scene, tenYears)],
+  ['say() with a string duration', /^durationMS must be a number, got "5000"/, (scene) => event(scene, '5000')],
+  [
+    'say() with a null duration',
+    /^durationMS must be a number, got null/,
+    ({ a }) => a.say('e', 1, null as never, true),
+  ],
+  ['set() with an expiry time of 0', passed, (scene) => expiry(scene, 0)],
+  ['set() with a duration instead of an expiry time', passed, (scene) => expiry(scene, 60_000)],
+  ['set() with a negative expiry time', passed, (scene) => expiry(scene, -Infinity)],
+  [
+    'watch() with a number as its options',
+    /^options of watch\(\) must be an object/,
+    ({ a }) => a.watch('k', 5 as never),
+  ],
+  [
+    'stop() with a number',
+    /^options of stop\(\) must be an object/,
+    ({ a, world }) => world.settle(a.stop(5 as never)),
+  ],
+  ['stop() with null', undefined, ({ a, world }) => world.settle(a.stop(null as never))],
+  [
+    'request() with a timeout of ten years',
+    long,
+    (scene) => work(scene, (w) => w.request('echo', 1, { timeout: tenYears })),
+  ],
+  [
+    'gather() with a TTL of ten years',
+    long,
+    (scene) => work(scene, (w) => w.gather('echo', 1, { ttl: tenYears }).result()),
+  ],
+  [
+    'waitFor() with a timeout of ten years',
+    long,
+    (scene) => work(scene, (w) => w.waitFor('echo', { timeout: tenYears })),
+  ],
+  ['a grace period of ten years', long, (scene) => work(scene, (w) => w.stop({ grace: tenYears }))],
   ['a delay of ten years', long, () => parseEnqueueSettings({ delay: tenYears }, 0, Date.now())],
   ['a job that expires at 0', passed, () => parseEnqueueSettings({ expiresAt: 0 }, 0, Date.now())],
-  ['a mapper that waits ten years', long, ({ a, world }) => world.settle(new Mapper(a, { timeout: tenYears }).stop())],
   [
-    'a servent job for ten years',
+    'a mapper with a timeout of ten years',
+    long,
+    ({ a, world }) => world.settle(new Mapper(a, { timeout: tenYears }).stop()),
+  ],
+  [
+    'a servent job with a TTL of ten years',
     long,
     () =>
       new Servent()
@@ -90,7 +126,7 @@ const calls: readonly Row[] = [
         .distribute()
         .setTTL(tenYears),
   ],
-  ['an unknown option of NCAgent without a value', undefined, () => new NCAgent({ odd: undefined } as object)],
+  ['an unknown NCAgent option that is undefined', undefined, () => new NCAgent({ odd: undefined } as object)],
 ]
 
 const odd = { odd: 1 } as object

@@ -79,7 +79,7 @@ t.test("a peer that calls believe() adopts another peer's value, until it unsubs
   t.strictSame(adopted, [['temp:in', writer.name, 7, 'temp:in', undefined]])
   writer.set('temp:in', 7)
   await world.run(50)
-  t.equal(adopted.length, 1, 'the same value is no news')
+  t.equal(adopted.length, 1, 'the same value is not reported again')
   off()
   writer.set('temp:in', 8)
   await world.run(50)
@@ -306,6 +306,10 @@ t.test('joined() waits until believe() has adopted all existing keys that match 
   t.equal(await world.settle(b.joined().then(() => b.keys().length)), 100)
   b.believe('flag:*')
   await world.settle(b.stop())
-  t.equal(await world.settle(b.start().joined()), b, 'a search that a stop has ended delays no later join')
+  t.equal(
+    await world.settle(b.start().joined()),
+    b,
+    'a search that was cancelled by a shutdown does not delay a later join',
+  )
   await world.stop()
 })

@@ -28,9 +28,9 @@ async function runCommand(t: Test, code: string) {
 for (const [name, code] of Object.entries({
   'a small message': `await peer.joined(); await pubsub(peer).publish('c', 1)`,
   'a large message': `await peer.joined(); await pubsub(peer).publish('c', Buffer.alloc(30_000))`,
-  'a message from before the join': `await pubsub(peer).publish('c', 1)`,
-  'an event in the turn of the exit': `await peer.joined(); peer.say('c')`,
-  'an event before a stop': `await peer.joined(); peer.say('c'); await peer.stop()`,
+  'a message published before joining': `await pubsub(peer).publish('c', 1)`,
+  'an event sent in the last event loop iteration': `await peer.joined(); peer.say('c')`,
+  'an event sent before shutdown': `await peer.joined(); peer.say('c'); await peer.stop()`,
 })) {
   t.test(`${name} is delivered even though the sender exits immediately`, async (t) => {
     const { heard, stderr } = await runCommand(t, code)

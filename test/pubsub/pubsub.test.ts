@@ -127,7 +127,7 @@ t.test('the onGap() listener is called when a publisher that was cut off by a pa
 })
 
 for (const absence of ['pause', 'partition']) {
-  for (const sender of ['stays', 'restarts', 'is new', 'comes and goes']) {
+  for (const sender of ['stays', 'restarts', 'is new', 'joins and leaves']) {
     t.test(`the onGap() listener is called after a subscriber's ${absence} if the publisher ${sender}`, async (t) => {
       const { sim, a, b } = await cluster()
       let gaps = 0
@@ -141,7 +141,7 @@ for (const absence of ['pause', 'partition']) {
       if (absence === 'partition') sim.partition([1], peer === a ? [0, 2] : [0, 2, 3])
       await sim.run(14_000)
       await pubsub(peer).publish('c')
-      if (sender === 'restarts' || sender === 'comes and goes') await peer.stop()
+      if (sender === 'restarts' || sender === 'joins and leaves') await peer.stop()
       if (sender === 'restarts') sim.restart(0)
       await sim.run(30_000)
       gaps = 0

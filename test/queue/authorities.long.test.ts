@@ -34,7 +34,9 @@ async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: 
 }
 
 const skip =
-  'setDefaultCACertificates' in tls ? skipWithoutOpenssl : 'this Node.js cannot change its default authorities'
+  'setDefaultCACertificates' in tls
+    ? skipWithoutOpenssl
+    : 'this Node.js version cannot change its default CA certificates'
 
 t.test('the error message for an untrusted server certificate', { skip }, async (t) => {
   const entry = pathToFileURL(join(await buildCurrentPackage(t), 'dist/lib/work/index.js'))

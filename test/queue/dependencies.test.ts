@@ -13,7 +13,7 @@ t.test('isSuccess() is true for an encoded result and false for an encoded failu
   }
 })
 
-for (const ending of ['runs', 'expires', 'outlasts a stop', 'outlasts a crash'] as const) {
+for (const ending of ['runs', 'expires', 'outlasts a shutdown', 'outlasts a crash'] as const) {
   t.test(`a dependent job is not expired early by a peer whose clock is ahead (the job ${ending})`, async (t) => {
     const { crew, sim, restart } = await queuedCrew(2)
     const [work, ahead] = [crew.work(0), crew.work(1)]
@@ -26,7 +26,7 @@ for (const ending of ['runs', 'expires', 'outlasts a stop', 'outlasts a crash'] 
     const outcome = crew.watch(ahead.outcome(token).catch(({ code }: NodeJS.ErrnoException) => code))
     await sim.run(1_150)
     t.equal(outcome.isSettled, false)
-    if (ending === 'outlasts a stop') await work.stop({ grace: 0 })
+    if (ending === 'outlasts a shutdown') await work.stop({ grace: 0 })
     if (ending.startsWith('outlasts')) {
       sim.crash(0)
       serve(restart(0))

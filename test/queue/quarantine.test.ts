@@ -48,7 +48,7 @@ for (const [workers, killsInMs, healthyMs, test] of [
   [2, 50, 100, long],
   [1, 0, 200_000, t.test],
 ] as const) {
-  const title = `${workers} workers, a crash after ${killsInMs} ms, jobs of ${healthyMs} ms`
+  const title = `${workers} workers, a crash after ${killsInMs} ms, ${healthyMs} ms per healthy job`
   void test(`only the job that kills its workers becomes a dead letter: ${title}`, async (t) => {
     const { crew, sim, restart } = await queuedCrew(1 + workers)
     const work = crew.work(0)

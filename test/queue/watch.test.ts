@@ -3,7 +3,7 @@ import { startWatch } from '../../lib/queue/watch.js'
 
 t.test('startWatch() reports a job outcome that is already stored', async (t) => {
   const seen: unknown[] = []
-  const end = (): void => void t.fail('the watch goes on')
+  const end = (): void => void t.fail('the watch should continue')
   t.equal(await startWatch(end, Promise.resolve(Uint8Array.of(1)), (outcome) => seen.push(outcome)), end)
   t.equal(await startWatch(end, Promise.resolve(undefined), (outcome) => seen.push(outcome)), end)
   t.strictSame(seen, [Uint8Array.of(1)])

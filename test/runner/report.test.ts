@@ -67,10 +67,10 @@ t.test('a test that fails without a failed assertion is reported', async (t) => 
 
 t.test('reports an early or abnormal process exit even if no assertion failed', async (t) => {
   t.strictSame(namesOf(reportOf('ok 1\n1..1', 0)), [])
-  t.strictSame(namesOf(reportOf('ok 1\n1..1', 1)), ['test/folder > the process ended with 1 after its tests'])
-  t.match(namesOf(reportOf('1..0 # no tests found', 0)), [/ended with 0 before/])
+  t.strictSame(namesOf(reportOf('ok 1\n1..1', 1)), ['test/folder > the process exited with 1 after its tests'])
+  t.match(namesOf(reportOf('1..0 # no tests found', 0)), [/exited with 0 before/])
   t.strictSame(namesOf(reportOf('# Subtest: a\n    ok 1', 'SIGSEGV')), [
-    'test/folder > a > the process ended with SIGSEGV before its tests had ended',
+    'test/folder > a > the process exited with SIGSEGV before its tests finished',
   ])
 })
 

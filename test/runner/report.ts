@@ -70,8 +70,8 @@ export class Report {
     this.times.set(this.#file, nowMs - this.#sinceMs)
     if (exit === 0 && this.#hasPlan) return
     if (exit === 1 && this.#hasPlan && this.failures.length > 0) return
-    const when = this.#hasPlan ? 'after its tests' : 'before its tests had ended'
-    this.failures.push({ name: this.#nameOf(`the process ended with ${exit} ${when}`), details: [] })
+    const when = this.#hasPlan ? 'after its tests' : 'before its tests finished'
+    this.failures.push({ name: this.#nameOf(`the process exited with ${exit} ${when}`), details: [] })
   }
 
   #result(text: string, depth: number): void {

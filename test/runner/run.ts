@@ -227,7 +227,7 @@ async function run({ name, args, files }: Job, slot: number): Promise<void> {
   for (const { name, details } of failures.slice(0, maxDetailedFailures)) {
     console.log(`\n${[name, ...details.slice(0, 80)].map((line) => line.slice(0, 400)).join('\n    ')}`)
   }
-  if (failures.length > 0) console.log(`${stderr}\nAll output is in ${path}\n`)
+  if (failures.length > 0) console.log(`${stderr}\nThe full output is in ${path}\n`)
 }
 
 /** Prints the summary, and returns whether the run passed. */
@@ -236,7 +236,7 @@ function summarize(): boolean {
     .flatMap(({ times }) => [...times])
     .sort(([, a], [, b]) => b - a)
     .slice(0, 10)
-  console.log('\nThe slowest files:')
+  console.log('\nSlowest files:')
   for (const [file, ms] of slowest) console.log(`${seconds(ms)}  ${file}`)
   console.log()
   const leftOut = reports.flatMap((report) => report.leftOut)

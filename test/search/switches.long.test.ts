@@ -27,6 +27,6 @@ for (const name of kept) {
     if (!(name in knownIssues)) return
     const { rule } = await readPlan(join(folder, `${name}.json`))
     const others = getSwitchNames(false).filter((other) => other !== name)
-    t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
+    t.ok((await broken(name, others)).includes(rule), 'if it is fixed, move its switch to releasedfaults.ts')
   })
 }

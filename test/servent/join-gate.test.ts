@@ -68,5 +68,5 @@ t.test('close() right after connect() leaves the servent closed', async (t) => {
   const job = newcomer.connect(port).createWorker('echo', echo).distribute().run({ id: 1 })
   await Promise.all([newcomer.close(), once(job, 'end')])
   t.strictSame(job.missing, [{ peer: `127.0.0.1:${port}`, reason: 'ERR_STOPPED' }])
-  t.doesNotThrow(() => newcomer.listen(), 'it has not begun to listen')
+  t.doesNotThrow(() => newcomer.listen(), 'it has not started listening')
 })

@@ -52,8 +52,8 @@ t.test("an event isn't reported as lost if its listener closes the receiving ser
 
 for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
   'the receiver dies': (nodes) => nodes.sim.crash(1),
-  'the receiver stands still during close': (nodes) => [nodes.sim.pause(1, 60_000), nodes.servent(0).close()],
-  "the time of the own peer's stop runs out": (nodes) => {
+  'the receiver stalls during close()': (nodes) => [nodes.sim.pause(1, 60_000), nodes.servent(0).close()],
+  "the local peer's shutdown times out": (nodes) => {
     nodes.sim.pause(1, 60_000)
     return nodes
       .telepathine(0)

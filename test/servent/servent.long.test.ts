@@ -44,7 +44,7 @@ void t.test(`every event and job arrives or is reported as lost despite node fai
     const node = await start(port, live)
     const [, , missing, data = ''] = node.logged('end')[0] ?? []
     const answers = data.split(',').length
-    t.ok(answers === live.size + 1 || Number(missing) > 0, `the first job: ${answers} answers, ${missing} missing`)
+    t.ok(answers === live.size + 1 || Number(missing) > 0, `the first job: ${answers} responses, ${missing} missing`)
     live.set(port, node)
     all.push(node)
   }
@@ -94,12 +94,12 @@ void t.test(`every event and job arrives or is reported as lost despite node fai
       )
     }
     const ends = sender.logged('end')
-    if (!killed.has(sender)) t.equal(ends.length, sender.logged('job').length, `node ${i}: each job ends`)
+    if (!killed.has(sender)) t.equal(ends.length, sender.logged('job').length, `node ${i}: each job finishes`)
     const wrong = ends.filter(([n, nodes, missing, list = '']) => {
       const data = list === '' ? [] : list.split(',')
       return data.some((each) => each !== n) || data.length + Number(missing) < Number(nodes)
     })
-    t.strictSame(wrong, [], `node ${i}: each node answers a job with its parameter, or is missing`)
+    t.strictSame(wrong, [], `node ${i}: each node responds to a job with its parameter, or is missing`)
     t.equal(sender.stderr, '')
   }
 })

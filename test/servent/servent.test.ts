@@ -63,7 +63,7 @@ long("an event from a peer that isn't known yet is delivered once that peer is d
 t.test('events from a peer that is never discovered are dropped', async (t) => {
   const nodes = await Nodes.of(2)
   const stranger = new Dispatcher(nodes.sim.add())
-  for (const servent of nodes.servents) servent.on('hello', () => t.fail('heard'))
+  for (const servent of nodes.servents) servent.on('hello', () => t.fail('the event was received'))
   await nodes.sim.run(1_000)
   const event = encodeEvent('hello', [])
   const request = stranger.request('servent', ['events', 'F'.repeat(24), [event]], { target: nodes.name(0) })
@@ -502,7 +502,7 @@ long('every job ends once with at most one response per node, despite crashes an
     for (const [n, { events, data }] of all.entries()) {
       t.equal(events.filter((event) => event === 'end').length, 1, `job ${n} of seed ${seed} ends once`)
       t.equal(events.at(-1), 'end')
-      t.equal(new Set(data).size, data.length, 'each answers once')
+      t.equal(new Set(data).size, data.length, 'each node responds once')
       t.ok(data.every((value) => String(value).startsWith(`${n} `)))
     }
     t.strictSame(nodes.sim.violations, [])

@@ -66,7 +66,7 @@ t.test('a crashed peer is detected, and restarts with the same name but no keys'
   await sim.run(100)
   sim.crash(2)
   await sim.run(1_000)
-  t.strictSame(a.deadPeers(), [c.name], 'refused connections reveal a dead process at once')
+  t.strictSame(a.deadPeers(), [c.name], 'refused connections reveal a dead process immediately')
   const again = sim.restart(2)
   t.equal(sim.peers[2], again)
   t.equal(again.name, c.name)

@@ -430,7 +430,7 @@ t.test('a restarted peer ignores responses addressed to its previous incarnation
   const work = new Dispatcher(again)
   await crew.sim.run(200)
   const outcome = await crew.settles(work.request('slow', 0, { timeout: 10_000 }))
-  t.ok(outcome.tookMs >= 295, `${outcome.tookMs} ms: not the answer to the call of before`)
+  t.ok(outcome.tookMs >= 295, `${outcome.tookMs} ms: not the response to the earlier call`)
 })
 
 t.test('a withdrawn service finishes accepted calls while new calls go to other workers', async (t) => {
@@ -493,7 +493,7 @@ t.test('calls queued on a stopping worker fail with ERR_DRAINING, even if its de
     void worker.stop()
     await world.settle(Promise.all(calls))
   }
-  t.strictSame(codes, Array(30).fill('ERR_DRAINING'), 'none of them was begun')
+  t.strictSame(codes, Array(30).fill('ERR_DRAINING'), 'none of them started')
 })
 
 t.test('stopping a dispatcher or its peer rejects all pending calls', async (t) => {
@@ -542,7 +542,7 @@ t.test('a call fails promptly with ERR_NO_WORKER if its worker has just stopped 
   await crew.sim.run(200)
   void crew.work(1).stop()
   await crew.sim.run(1)
-  t.equal(crew.work(0).workers('a').length, 1, 'the caller has not heard of it')
+  t.equal(crew.work(0).workers('a').length, 1, 'the caller has not been notified')
   const { error, tookMs } = await crew.settles(crew.work(0).request('a'))
   t.match(error, { code: 'ERR_NO_WORKER', maybeExecuted: false })
   t.ok(tookMs < 100, `after ${tookMs} ms`)

@@ -218,7 +218,7 @@ for (const { version, commit } of mixedClusterReleases) {
     await settled([a, b], app, await order(t, b, 1, good('1')), isRunning)
     await settled([a, b], app, await order(t, b, 2, broken('2')), isFailed)
     const c = await joining(t, a)
-    t.equal(await answerOf(c), '1', 'a newcomer falls back')
+    t.equal(await answerOf(c), '1', 'a joining peer falls back')
     await end(c)
     await until(() => [a, b].every(({ host }) => host.app(app)?.chosen.length === 2))
     const source = await tempFolder(t)

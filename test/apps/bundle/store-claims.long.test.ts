@@ -86,7 +86,7 @@ t.test('if a host calls process.exit(), the next host to start removes its files
 })
 
 for (const name of ['short', 'long'.repeat(40)]) {
-  const where = `in a folder name of ${name.length} characters`
+  const where = `with a directory name of ${name.length} characters`
 
   t.test(`keeps the files of an idle 1.5.0 host while it is running, ${where}`, onLinux, async (t) => {
     const store = join(await tempFolder(t), name)

@@ -24,24 +24,24 @@ t.test('unpacks files and directories unchanged', async (t) => {
 })
 
 const hostile: Readonly<Record<string, readonly Entry[]>> = {
-  'a link out': [good, { path: 'evil', type: 'SymbolicLink', linkpath: '/etc/passwd' }],
-  'a link inside': [good, { path: 'evil', type: 'SymbolicLink', linkpath: 'counter.js' }],
+  'a symlink that points outside it': [good, { path: 'evil', type: 'SymbolicLink', linkpath: '/etc/passwd' }],
+  'a symlink that points inside it': [good, { path: 'evil', type: 'SymbolicLink', linkpath: 'counter.js' }],
   'a hard link': [good, { path: 'evil', type: 'Link', linkpath: '/etc/passwd' }],
-  'a link with a file through it': [
+  'a file whose path goes through a symlink': [
     { path: 'evil', type: 'SymbolicLink', linkpath: '/tmp' },
     { path: 'evil/x', body: 'x' },
   ],
-  'a device': [good, { path: 'evil', type: 'CharacterDevice' }],
-  'a pipe': [good, { path: 'evil', type: 'FIFO' }],
-  'a file of a type that nobody uses': [good, { path: 'evil', type: 'ContiguousFile', body: 'x' }],
-  'a way up': [good, { path: '../evil', body: 'x' }],
-  'a way up in the middle': [good, { path: 'a/../../evil', body: 'x' }],
-  'a way up in an extended header': [good, { path: '../evil', body: 'x', pax: true }],
+  'a device file': [good, { path: 'evil', type: 'CharacterDevice' }],
+  'a named pipe': [good, { path: 'evil', type: 'FIFO' }],
+  'an unsupported file type': [good, { path: 'evil', type: 'ContiguousFile', body: 'x' }],
+  'a path that starts with ".."': [good, { path: '../evil', body: 'x' }],
+  '".." in the middle of a path': [good, { path: 'a/../../evil', body: 'x' }],
+  'a ".." path in an extended header': [good, { path: '../evil', body: 'x', pax: true }],
   'an absolute path': [good, { path: '/tmp/evil', body: 'x' }],
-  'a file twice': [good, good],
-  'a file that is a folder, too': [good, { path: 'counter.js/x', body: 'x' }],
-  'too long a path': [good, { path: `${'a/'.repeat(2_048)}x`, body: 'x', pax: true }],
-  'a dot': [good, { path: '../', type: 'Directory' }],
+  'a duplicate file': [good, good],
+  'a path that is both a file and a directory': [good, { path: 'counter.js/x', body: 'x' }],
+  'a path that is too long': [good, { path: `${'a/'.repeat(2_048)}x`, body: 'x', pax: true }],
+  'a directory named ".."': [good, { path: '../', type: 'Directory' }],
 }
 
 for (const [what, entries] of Object.entries(hostile)) {

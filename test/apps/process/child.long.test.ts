@@ -33,7 +33,7 @@ const carriers = {
       thread ??= new (require('worker_threads').Worker)(${inThread}, { eval: true }).on('message', done)
       thread.postMessage(task)
     }`,
-  'a thread and a timer for each task': `let thread
+  'a thread and use a timer per task': `let thread
     const submit = (task) => {
       thread ??= new (require('worker_threads').Worker)(${inThread}, { eval: true }).on('message', done)
       setTimeout(() => {}, task.id === 'b' ? 60_000 : 0)
@@ -123,8 +123,8 @@ t.test('a task that opened a socket can respond with data that another task wrot
 })
 
 for (const [leftover, code, limitMs] of [
-  ['a timer that ends', 'setTimeout(() => {}, 100)', 600_000],
-  ['a timer beyond its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
+  ['a short timer', 'setTimeout(() => {}, 100)', 600_000],
+  ['a timer that outlasts its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
   ['a promise that never settles', 'new Promise(() => {})', 500],
 ] as const) {
   t.test(`with concurrency 1, a queued task gets its response even if it leaves ${leftover}`, async (t) => {
@@ -226,7 +226,7 @@ t.test('concurrent tasks get their own responses through timers, file I/O, HTTP 
   await round(1)
   void ask('ignored')
   await round(2)
-  t.strictSame(await ask('reused'), ['reused'], 'an answer is a copy')
+  t.strictSame(await ask('reused'), ['reused'], 'the response is a copy')
   t.strictSame(news, [])
   await ask('news')
   await round(3)

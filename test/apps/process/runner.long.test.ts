@@ -13,9 +13,13 @@ t.jobs = 2
 const double = 'async (n) => 2 * n'
 for (const [form, program, file] of [
   ['export default', `await 0; export default ${double}`, 'w.mjs'],
-  ['a module without a type', `await 0; export default ${double}`, 'w.js'],
+  ['a .js module with no declared type', `await 0; export default ${double}`, 'w.js'],
   ['module.exports', `const text = "process.on('message')"; module.exports = ${double}`, 'w.cjs'],
-  ['a module that has work left', `let by; setTimeout(() => (by = 2), 100); module.exports = (n) => by * n`, 'w.cjs'],
+  [
+    'a module that is still initializing',
+    `let by; setTimeout(() => (by = 2), 100); module.exports = (n) => by * n`,
+    'w.cjs',
+  ],
   ['exports.default', `exports.__esModule = true; exports.default = ${double}`, 'w.cjs'],
 ] as const) {
   t.test(`a handler in ${form} serves calls and streams`, async (t) => {
@@ -73,17 +77,17 @@ const listen = `process.on('message', () => process.send('listener'))`
 const greeted = `const server = require('net').createServer((socket) => setTimeout(() => socket.write('hi'), 100))
   server.listen(0, '127.0.0.1', () => require('net').connect(server.address().port, '127.0.0.1').on('data', start))`
 for (const [when, wait] of [
-  ['at once', 'start()'],
+  ['immediately', 'start()'],
   ['after a timer', 'setTimeout(start, 100)'],
   ['after six seconds', 'setTimeout(start, 6000)'],
   [
-    'after it has removed all listeners',
+    'after removing all listeners',
     'setInterval(() => {}, 1000); setTimeout(() => (process.removeAllListeners(), start()), 100)',
   ],
-  ['beside a getter that throws', `Object.defineProperty(module.exports, 'default', { get() { throw 1 } }); start()`],
-  ['after a greeting on a connection', greeted],
-  ['after an import', `setTimeout(() => import('./late.mjs'), 100)`],
-  ['when it has nothing else to do', `process.once('beforeExit', () => setTimeout(start, 100))`],
+  ['and has a getter that throws', `Object.defineProperty(module.exports, 'default', { get() { throw 1 } }); start()`],
+  ['after a server greeting', greeted],
+  ['after a dynamic import', `setTimeout(() => import('./late.mjs'), 100)`],
+  ['after the beforeExit event', `process.once('beforeExit', () => setTimeout(start, 100))`],
 ]) {
   t.test(`prefers a message listener to an exported function if the module adds the listener ${when}`, async (t) => {
     const others = { 'node_modules/kit/index.js': listen, 'late.mjs': listen }
@@ -122,7 +126,7 @@ for (const [what, program, message] of [
   ['its main function', 'module.exports = async function main() {}', /exit code 0; .*telepathine = 'handler'/],
   ['an Express app', 'module.exports = (request, response, next) => {}', /exit code 0/],
   ['a class', 'module.exports = class { constructor(options) {} }', /exit code 0\)/],
-  ['a function, with an exit code', `module.exports = ${double}; process.exitCode = 3`, /exit code 3\)/],
+  ['a function, sets an exit code', `module.exports = ${double}; process.exitCode = 3`, /exit code 3\)/],
 ] as const) {
   t.test(`an app fails to start if it exports ${what} and then exits`, async (t) => {
     await t.rejects(running(t, program), { code: 'ERR_DRAINING', message })

@@ -86,7 +86,7 @@ t.test('streams chunks in order until end() is called, the stream goes idle or t
     throw new Error('too slow')
   }
   await t.rejects(runner.run({ to: 1e9 }, task({ streams: true, emit: slow })), /too slow/)
-  t.equal(await runner.run({ to: 1 }, task()), 1, 'who takes one answer gets the first')
+  t.equal(await runner.run({ to: 1 }, task()), 1, 'a caller that expects one response gets the first')
   t.strictSame(news, [{ hello: 'of my own accord' }])
 })
 
@@ -221,8 +221,8 @@ t.test('an app that loses its async context responds correctly with concurrency 
   await several.runner.start()
   void several.runner.run('a', task()).catch(() => undefined)
   await until(() => several.news.length > 0)
-  t.strictSame(several.news, [{ task: 'a' }], 'otherwise what it sends is news')
-  t.strictSame(news, [], 'an answer is no news')
+  t.strictSame(several.news, [{ task: 'a' }], 'otherwise, its messages are broadcast')
+  t.strictSame(news, [], 'a response is not broadcast')
 })
 
 t.test('a process forked by an app exchanges messages only with the app', async (t) => {

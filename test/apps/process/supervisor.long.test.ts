@@ -42,7 +42,7 @@ t.test('a version that never accepts tasks replaces the old one after the handof
       hash === '2' ? 'it is not accepting tasks yet, unlike the previous version' : undefined,
     )
   }
-  t.equal(waits, 1, 'a version that takes no tasks is replaced at once')
+  t.equal(waits, 1, 'a version that accepts no tasks is replaced immediately')
 })
 
 const open = 'setInterval(() => {}, 1000)'
@@ -55,16 +55,16 @@ const idle = `${open}; module.exports = (task) => task`
 const impatient: typeof clock = { ...clock, after: (ms, run) => clock.after(ms === handoffTimeoutMs ? 1 : ms, run) }
 
 for (const [kind, file, program, error] of [
-  ['an undeclared handler beside a timer', 'w.cjs', idle, /add `export const telepathine/],
-  ['a declaration without a function', 'w.cjs', `${open}; exports.telepathine = 'handler'`, /not a function/],
+  ['an undeclared handler and a timer', 'w.cjs', idle, /add `export const telepathine/],
+  ['a handler declaration but no function', 'w.cjs', `${open}; exports.telepathine = 'handler'`, /not a function/],
   [
-    'a declared handler behind an endless await',
+    'a declared handler after an await that never settles',
     'w.mjs',
     `${open}; await new Promise(() => {}); export default () => 1; export const telepathine = 'handler'`,
     /top-level await/,
   ],
   ['an Express app', 'w.cjs', `${open}; module.exports = (request, response, next) => {}`, undefined],
-  ['an endless top level', 'w.mjs', `${open}; await new Promise(() => {})`, undefined],
+  ['a top-level await that never settles', 'w.mjs', `${open}; await new Promise(() => {})`, undefined],
 ] as const) {
   t.test(`a new version with ${kind} ${error ? 'does not replace' : 'replaces'} one that accepts tasks`, async (t) => {
     const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1') }, { clock: impatient })

@@ -53,7 +53,7 @@ t.test('the later of two desired states wins, even with clock skew', async (t) =
     { ...first, order: 'a' },
     { ...first, order: 'b' },
   ]
-  t.ok(isNewerCommand(b, a) && !isNewerCommand(a, b), 'of two at once it is the same one for all')
+  t.ok(isNewerCommand(b, a) && !isNewerCommand(a, b), 'all peers pick the same one of two concurrent commands')
 })
 
 t.test('ignores malformed desired states and statuses', async (t) => {

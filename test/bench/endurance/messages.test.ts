@@ -21,12 +21,12 @@ t.test('a joining peer may skip events that expired before it joined, and the ga
 })
 
 const faults = {
-  'skips an event that outlasted its join': judge([5, 7]),
-  'skips an expired event and one that outlasted its join': judge([4, 7]),
-  'skips an event that was young at its start, in a slow join': judge([15, 17], 25_000, 40_000),
-  'hears an expiring event twice': judge([4, 4]),
-  'hears expiring events out of order': judge([4, 3]),
-  'begins with too late an event': judge([17]),
+  'skips an event that expired only after it joined': judge([5, 7]),
+  'skips both an expired event and one that expired only after it joined': judge([4, 7]),
+  'joins slowly and skips an event that was recent when it started': judge([15, 17], 25_000, 40_000),
+  'receives an expiring event twice': judge([4, 4]),
+  'receives expiring events out of order': judge([4, 3]),
+  'starts receiving events too late': judge([17]),
 }
 
 for (const [fault, judged] of Object.entries(faults)) {

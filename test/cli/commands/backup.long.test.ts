@@ -53,7 +53,7 @@ t.test('a backup of a busy queue contains every job that was enqueued before the
       before.map((_, at) => at - (at % 2)),
       `${before.length} jobs`,
     )
-    t.equal(await there.outcome(held, { timeout: 10_000 }), 'again', 'what was running is begun again')
+    t.equal(await there.outcome(held, { timeout: 10_000 }), 'again', 'the job that was running starts again')
   }
   enough.abort()
   await storing

@@ -27,12 +27,12 @@ t.test('the demo shows every step and leaves no process behind', async (t) => {
   const answers = [...script.stdout.matchAll(/peer \d ■* (\d+) completed/g)].map(([, calls]) => Number(calls))
   t.ok(
     answers.slice(0, 4).every((calls) => calls > 0),
-    'each worker answers calls',
+    'each worker responds to calls',
   )
   t.equal(
     answers.reduce((sum, calls) => sum + calls),
     200,
-    'each call of both counts has one answer',
+    'every call in both counts gets one response',
   )
   t.match(script.stdout, /peer 5 ■* \d+ completed, then killed\n/)
   t.ok((steps.get('expire')?.[0] ?? 0) >= 700, 'a key lives as long as it was given')

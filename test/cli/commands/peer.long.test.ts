@@ -270,7 +270,7 @@ t.test('the hear command streams events, and the know command streams key change
   t.ok(await know.prints((lines) => lines.length > 0), know.stderr)
   t.strictSame(JSON.parse(know.lines[0] ?? ''), { peer: peer.name, key: 'key', value: { n: 1 }, expiresAt: null })
   know.child.kill('SIGINT')
-  t.equal(await know.ended, 0, 'Ctrl-C is how it ends')
+  t.equal(await know.ended, 0, 'it exits cleanly on Ctrl-C')
 })
 
 t.test('a command reports an error if its peer is unreachable or stops mid-stream', async (t) => {

@@ -41,7 +41,7 @@ t.test('prints a table of job counts, or JSON with --json', async (t) => {
     },
   )
   t.strictSame(JSON.parse(json.stdout), await work.queues())
-  t.equal(ageless(open.stdout), ageless(table.stdout), 'figures take no token')
+  t.equal(ageless(open.stdout), ageless(table.stdout), 'statistics require no token')
 })
 
 t.test('lists, retries and discards dead letters, given the access token', async (t) => {

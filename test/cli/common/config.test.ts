@@ -53,7 +53,7 @@ t.test('tolerates a BOM, quotes and carriage returns from environment files', as
   const env = { '\uFEFFTELEPATHINE_NAME': 'first', TELEPATHINE_PRIVATE: '"true"', TELEPATHINE_SIZE: '3\r' }
   t.match(await options(t, [], env), { name: 'first', private: true, size: 3 })
   const texts = { TELEPATHINE_DATA: 'folder ', TELEPATHINE_MORE: '"5"' }
-  t.match(await options(t, [], texts), { data: 'folder ', more: '5' }, 'where any text will do, it is as given')
+  t.match(await options(t, [], texts), { data: 'folder ', more: '5' }, 'a free-form string is passed unchanged')
 })
 
 t.test('accepts any JSON for an option with a JSON value', async (t) => {

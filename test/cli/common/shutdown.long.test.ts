@@ -65,7 +65,9 @@ for (const [command, ...args] of [['hear'], ['know'], ['send', 'a', '--job', '--
   })
 }
 
-const python = { skip: spawnSync('python3', ['-c', 'import pty']).status !== 0 && 'needs Python for a terminal' }
+const python = {
+  skip: spawnSync('python3', ['-c', 'import pty']).status !== 0 && 'needs Python to open a pseudo-terminal',
+}
 
 t.test('the hear command exits on SIGTERM if its terminal has stopped reading output', python, async (t) => {
   const address = await mockPeer(t, (_, response) => response.write(eventLine))

@@ -12,7 +12,7 @@ t.test('a timestamp must be Unix time in milliseconds, not a duration, seconds o
       message: /^at must be unix time/,
     })
   }
-  t.equal(checkTimestamp('at', 60_000, 1_000, 'ERR_VALUE'), 60_000, "a clock of one's own may begin at 0")
+  t.equal(checkTimestamp('at', 60_000, 1_000, 'ERR_VALUE'), 60_000, 'a custom clock may start at 0')
 })
 
 t.test('a duration must be non-negative milliseconds, not a timestamp or another type', async (t) => {

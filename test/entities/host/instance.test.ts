@@ -195,7 +195,7 @@ t.test("an overloaded method's backlog is rejected early, without affecting othe
   const shed = errorsOf(0).filter(isShed)
   t.ok(shed.length > 20 && shed.every(({ code, maybeExecuted }) => code === 'ERR_TIMEOUT' && !maybeExecuted))
   t.ok(runs + shed.length <= outcomes.length)
-  t.ok(errorsOf(1).filter(isShed).length < 5, 'a call of another method is refused only at its deadline')
+  t.ok(errorsOf(1).filter(isShed).length < 5, 'a call to another method is rejected only at its deadline')
 })
 
 t.test('one timed-out call does not trigger load shedding for the calls queued behind it', async (t) => {

@@ -71,7 +71,7 @@ t.test('the last host waits for running handlers and nested entity calls before 
 
 const stops: Record<string, (member: Member<unknown>) => Promise<unknown>> = {
   'peer.stop()': ({ peer }) => peer.stop(),
-  'peer.stop() with a short limit': ({ peer }) => peer.stop({ timeoutMS: 1_000 }),
+  'peer.stop() with a short timeout': ({ peer }) => peer.stop({ timeoutMS: 1_000 }),
   'work.stop()': ({ work }) => work.stop({ grace: 100 }),
   'peer.stop() during work.stop()': ({ peer, work }) => Promise.all([work.stop({ grace: 15_000 }), peer.stop()]),
 }

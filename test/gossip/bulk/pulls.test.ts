@@ -75,7 +75,7 @@ t.test('a reconnecting peer that missed only a few writes receives them without 
 })
 
 for (const [name, { write, watch }] of Object.entries(kinds)) {
-  for (const [seed, count] of Object.entries({ 'with little state': 0, 'with much state': 100 })) {
+  for (const [seed, count] of Object.entries({ 'with little state': 0, 'with a lot of state': 100 })) {
     t.test(`a seed ${seed} has a new peer's initial ${name} by the time the join completes`, async (t) => {
       const { sim, newcomer } = await joining(t, 1, count, 1_000)
       let seen = 0
@@ -269,7 +269,7 @@ t.test('a joining peer that never catches up reports the events that it misses',
 
 const silences = {
   crashes: (sim: Simulation, source: number) => sim.crash(source),
-  'loses its power': (sim: Simulation, source: number) => sim.crash(source, { silent: true }),
+  'loses power': (sim: Simulation, source: number) => sim.crash(source, { silent: true }),
   stalls: (sim: Simulation, source: number) => sim.pause(source, 30_000),
 }
 

@@ -164,8 +164,8 @@ t.test('a slow reader loses no more events when a 1.6.0 peer reconnects than in 
 })
 
 const endings = [
-  { name: 'a bystander leaves', last: 3, isReplaced: false, scale: 1 },
-  { name: 'a bystander is replaced at its address', last: 3, isReplaced: true, scale: 1 },
+  { name: 'an uninvolved peer leaves', last: 3, isReplaced: false, scale: 1 },
+  { name: 'an uninvolved peer is replaced at the same address', last: 3, isReplaced: true, scale: 1 },
   // The reader considers the writer dead until it forgets it, whereas the other peers know that the writer has left.
   { name: 'the writer leaves', last: 0, isReplaced: false, scale: 1 },
   { name: 'the writer of large values leaves', last: 0, isReplaced: false, scale: 6 },
@@ -207,7 +207,7 @@ for (const { name, last, isReplaced, scale } of endings) {
     }
     // The 15% margin allows for random variation in the duplicate messages that fill the link. If pulls were queued
     // behind those duplicates, only about half as many events would arrive.
-    t.ok(mixed >= 0.85 * before, `the slow reader hears ${mixed} events against ${before}`)
+    t.ok(mixed >= 0.85 * before, `the slow reader receives ${mixed} events, compared with ${before}`)
 
     const { sim } = await overload(true, 0)
     const [, source, reader] = sim.peers as [Telepathine, Telepathine, Telepathine]

@@ -58,7 +58,7 @@ t.test('a seed is dialed immediately, then with exponential backoff of up to a s
     [0, 50, 150, 350, 750, 1_550, 2_550, 3_550, 4_550],
   )
   t.equal(seeds.nextWake, 5_550)
-  t.equal(called.length, 8, 'beside each dial that finds the one before still pending')
+  t.equal(called.length, 8, 'once for each dial that finds the previous one still pending')
 })
 
 t.test('seeds added at runtime share a limit of one dial per second after a minute without a response', async (t) => {

@@ -53,11 +53,11 @@ t.test('peers in one process share an identity object, which is cached only whil
   const member = met(home, 7)
   t.equal(met(other, 7).identity, member.identity)
   home.memberList.getOrAdd(nameOf(1), 6, 0, undefined, 1_000)
-  t.ok(isHeld(nameOf(1), 7), 'a rumour of an older incarnation changes nothing')
+  t.ok(isHeld(nameOf(1), 7), 'a suspicion about an older incarnation changes nothing')
 
   const newer = met(home, 8)
   other.memberList.forget(other.memberList.getByName(nameOf(1)) as Member, 2_000)
-  t.ok(isHeld(nameOf(1), 8), 'nor does the end of an older one')
+  t.ok(isHeld(nameOf(1), 8), 'nor does the departure of an older incarnation')
   home.memberList.forget(newer, 2_000)
   t.notOk(isHeld(nameOf(1), 8), 'forgotten')
 

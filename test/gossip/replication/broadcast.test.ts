@@ -69,8 +69,8 @@ t.test('a peer sends the redundant second copy of its latest writes before it le
 })
 
 for (const [what, cluster] of [
-  ['with more peers', Cluster.formed(66)],
-  ['beside a peer of an older release', Cluster.formed(6, { capabilities: undefined })],
+  ['in a cluster of 66 peers', Cluster.formed(66)],
+  ['alongside a peer on an older release', Cluster.formed(6, { capabilities: undefined })],
 ] as const) {
   t.test(`${what}, a key is broadcast on both rings`, async (t) => {
     cluster.keepsMessages = true
@@ -128,7 +128,7 @@ long('one slow but progressing connection does not throttle broadcasts to the ot
     origin.tick()
     const hasAll = (peer: Peer): boolean => peer.get(origin, 'k299') !== undefined
     const ms = cluster.until(() => cluster.peers.every((peer) => peer === slow || hasAll(peer)), 5_000)
-    t.ok(ms < 500, `${ms} ms beside ${slow.name}, which needs 1,500`)
+    t.ok(ms < 500, `${ms} ms alongside ${slow.name}, which needs 1,500`)
     cluster.until(() => hasAll(slow), 10_000)
   }
 })

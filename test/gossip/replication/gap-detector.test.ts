@@ -43,7 +43,7 @@ for (const kind of ['heartbeat', 'digest']) {
     writer.gossip.beginLeave(cluster.now, cluster.now + 5_000)
     arrive()
     cluster.run(50)
-    t.equal(writer.gossip.view.unconfirmed, undefined, 'the stop waits')
+    t.equal(writer.gossip.view.unconfirmed, undefined, 'the shutdown waits')
     cluster.cut(writer, reader, false)
     cluster.until(() => writer.gossip.view.unconfirmed !== undefined, 5_000)
     t.equal(reader.get(writer, 'key'), 'value')

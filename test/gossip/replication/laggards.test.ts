@@ -19,7 +19,7 @@ function overload(sim: Simulation, reader: number, write = kinds.keys.write as (
   return load
 }
 
-for (const name of ['keys', 'entries of a map'] as const) {
+for (const name of ['keys', 'map entries'] as const) {
   long(`a reader that lags behind on ${name} is excluded from broadcasts until it recovers`, async (t) => {
     const { write, watch } = kinds[name]
     const sim = await formed(t, { peers: 3 })
@@ -95,7 +95,13 @@ async function tickBesideMap(t: Test, { peers, bytesPerSecond, entries, ticks }:
 const jointStops = {
   'a burst of small entries': { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 1e3, first: 1e3 }, copied: 350 },
   'a burst of large entries': { peers: 4, bytesPerSecond: 100e3, entries: { bytes: 100e3, first: 10 }, copied: 8 },
-  'steady entries': { peers: 3, bytesPerSecond: 100e3, entries: { bytes: 20e3, each: 1 }, ticks: 40, copied: 40 },
+  'a steady stream of entries': {
+    peers: 3,
+    bytesPerSecond: 100e3,
+    entries: { bytes: 20e3, each: 1 },
+    ticks: 40,
+    copied: 40,
+  },
 }
 
 for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {

@@ -101,14 +101,14 @@ function picture(holder: Holder): unknown {
 /** Forged messages that a hostile peer might send to a peer that replicates the log. */
 const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
   'a value': (scene) => scene.forge((it) => it.write(Kind.set, 'colour', 'red', Infinity, now)),
-  'a value, with a certificate of its own': (scene) =>
+  'a value by using its own certificate': (scene) =>
     scene.forge((it) => it.write(Kind.set, 'colour', 'red', Infinity, now), 1, 'own'),
   'an event': (scene) => scene.forge((it) => it.write(Kind.event, 'bell', 'dong', now + 9_999, now)),
   'a deletion': (scene) => scene.forge((it) => it.write(Kind.tombstone, 'colour', '', now + 9_999, now)),
   'a leave message': (scene) => scene.forge((it) => it.write(Kind.leave, '', '', now + 9_999, now)),
   'a refutation': (scene) => scene.forge((it) => it.write(Kind.alive, '', 'now', now + 9_999, now)),
   'a new incarnation': (scene) => scene.forge(() => {}, 2),
-  'a new incarnation, with a certificate of its own': (scene) => scene.forge(() => {}, 2, 'own'),
+  'a new incarnation by using its own certificate': (scene) => scene.forge(() => {}, 2, 'own'),
   'a heartbeat': (scene) => {
     scene.loot.beat = 2 ** 40
     return scene.passOn(0)
@@ -117,14 +117,14 @@ const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
     scene.loot.log.maxVersion = 2 ** 40
     return scene.passOn(0)
   },
-  'a higher number of events': (scene) => {
+  'a higher event count': (scene) => {
     scene.owner.write(Kind.set, 'next', '', Infinity, now)
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
     scene.loot.log.eventSequence = 1_000
     scene.honest.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
     return scene.passOn(0)
   },
-  'the collection of all keys': (scene) => {
+  'the garbage collection of all keys': (scene) => {
     scene.owner.write(Kind.set, 'next', '', Infinity, now)
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
     const { log } = scene.loot
@@ -140,7 +140,7 @@ const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
     log.gcVersion = log.maxVersion
     return scene.passOn(0)
   },
-  'collected tombstones beyond the log': (scene) => {
+  'tombstone collection past the end of the log': (scene) => {
     scene.loot.log.gcVersion = 2 ** 40
     return scene.passOn(0)
   },

@@ -31,10 +31,10 @@ long('a members-only event (newcomers: false) reaches existing members, but not 
     cluster.run(3_000)
     t.strictSame(heard(b), ['one', 'two', 'three', 'four'])
     t.strictSame(heard(late), ['three'])
-    t.strictSame(late.reported('missed'), [], 'the others do not count as missed')
+    t.strictSame(late.reported('missed'), [], 'the others are not treated as missed')
     sayToPresent(a, 'five')
     cluster.run(1_000)
-    t.strictSame(heard(late), ['three', 'five'], 'it is no newcomer any more')
+    t.strictSame(heard(late), ['three', 'five'], 'it is no longer a joining peer')
   }
 })
 

@@ -73,7 +73,7 @@ long('a joining peer merges the same entries with and without a change listener'
       [size, size, size],
     )
     t.ok(JSON.stringify(Array.from(quiet.map('größe')).toSorted()) === expected, 'the map without a listener is right')
-    t.ok(JSON.stringify([...reported].toSorted()) === expected, 'the listener has heard of every entry')
+    t.ok(JSON.stringify([...reported].toSorted()) === expected, 'the listener was notified of every entry')
   }
   await world.stop()
 })

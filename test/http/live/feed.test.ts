@@ -57,7 +57,7 @@ t.test('the feed searches keys by name and reports their changes', async (t) => 
   await client.read()
   b.set('more', 1)
   await client.until(() => client.activity.some(({ name }) => name === 'more'))
-  t.equal(client.keys.size, 1, 'the search has ended')
+  t.equal(client.keys.size, 1, 'the search has finished')
 })
 
 t.test('the feed streams the activity entries that match the filter', async (t) => {
@@ -292,7 +292,7 @@ t.test('ten concurrent key searches share one work limit per event loop iteratio
   const hasResult = ({ messages }: FeedClient) =>
     messages.some((message) => message.type === 'delta' && message.keys?.found?.count === 30_000)
   await until(() => clients.every(hasResult))
-  t.ok(most > 0 && most <= 5_001, `${most} keys in one turn`)
+  t.ok(most > 0 && most <= 5_001, `${most} keys in one event loop iteration`)
 })
 
 t.test('no change is lost or duplicated if a client subscribes or metrics are sampled during an update', async (t) => {

@@ -64,7 +64,7 @@ t.test('while the queue engine is unresponsive, the last job counts are kept and
   t.strictSame([status.rows, status.state], [[row], { silentSince: 1_000, more: 0 }])
   const { state } = status
   await update(Promise.resolve(undefined))
-  t.equal(status.state, state, 'since the first missing answer')
+  t.equal(status.state, state, 'since the first missing response')
   await update(Promise.resolve([]))
   t.strictSame([status.rows, status.state], [[], { silentSince: null, more: 0 }])
 })
@@ -73,7 +73,7 @@ t.test('the queue table is empty once the queue is removed, even if an earlier q
   const { status, update } = made()
   let answer = (_: QueueOverview[]): void => undefined
   void update(new Promise((resolve) => (answer = resolve)))
-  t.strictSame(status.state, { silentSince: null, more: 0 }, 'the engine has not answered yet')
+  t.strictSame(status.state, { silentSince: null, more: 0 }, 'the engine has not responded yet')
   await update(undefined)
   answer([info])
   await new Promise((resolve) => setImmediate(resolve))

@@ -78,7 +78,7 @@ t.test('a job name can be paused, resumed and rate-limited, even before it has j
     [5, /must be an object, got 5$/],
   ] as const)
     t.match(await change(json), { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
-  t.strictSame(await list(), [], 'a refused change has no effect')
+  t.strictSame(await list(), [], 'a rejected change has no effect')
 })
 
 t.test('an operation that the queue engine lacks returns 400 and names the engines that support it', async (t) => {

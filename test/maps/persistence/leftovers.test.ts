@@ -71,12 +71,15 @@ t.test('a peer rewrites its snapshot if its temporary file is removed', async (t
 
 /** Each `damage` function receives a file with a snapshot and two appended frames, and the offsets of those frames. */
 const damages: Record<string, [damage: (bytes: Buffer, second: number, last: number) => Buffer, isKept: boolean]> = {
-  'ends within its last frame': [(bytes) => bytes.subarray(0, -5), false],
-  'ends within the header of its last frame': [(bytes, _, last) => bytes.subarray(0, last + 5), false],
-  'ends within its snapshot': [(bytes, second) => bytes.subarray(0, second - 5), true],
-  'has a changed byte in its last frame': [(bytes) => bytes.fill(255, bytes.length - 1), true],
-  'has a changed length in its last frame': [(bytes, _, last) => bytes.fill(1, last, last + 1), true],
-  'is torn, and damaged elsewhere': [(bytes, second) => bytes.fill(0, second + 20, second + 25).subarray(0, -5), true],
+  'is truncated in its last frame': [(bytes) => bytes.subarray(0, -5), false],
+  'is truncated in the header of its last frame': [(bytes, _, last) => bytes.subarray(0, last + 5), false],
+  'is truncated in its snapshot': [(bytes, second) => bytes.subarray(0, second - 5), true],
+  'has a corrupt byte in its last frame': [(bytes) => bytes.fill(255, bytes.length - 1), true],
+  'has a corrupt length in its last frame': [(bytes, _, last) => bytes.fill(1, last, last + 1), true],
+  'has both a torn write and other damage': [
+    (bytes, second) => bytes.fill(0, second + 20, second + 25).subarray(0, -5),
+    true,
+  ],
 }
 
 for (const [what, [damage, isKept]] of Object.entries(damages)) {

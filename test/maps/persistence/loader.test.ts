@@ -7,13 +7,13 @@ import { contentOf, day, Disks, fill } from '../fixtures/persistent.js'
 const name = '0123456789abcdef.shared'
 const firstFrameBytes = (bytes: Buffer): number => 12 + bytes.readUInt32BE(0)
 const damages: Record<string, [damage: (bytes: Buffer) => Buffer, minKeys: number, maxKeys: number]> = {
-  'is cut within a frame': [(bytes) => bytes.subarray(0, bytes.length >> 1), 400, 500],
-  'is cut between frames of its snapshot': [(bytes) => bytes.subarray(0, firstFrameBytes(bytes)), 50, 70],
-  'has changed bytes': [(bytes) => bytes.fill(7, 200_000, 200_003), 900, 999],
-  'has lost its first length': [(bytes) => bytes.fill(255, 0, 4), 900, 999],
-  'has a hole across frames': [(bytes) => bytes.fill(0, 50_000, 250_000), 500, 650],
+  'is truncated in the middle of a frame': [(bytes) => bytes.subarray(0, bytes.length >> 1), 400, 500],
+  'is truncated between the frames of its snapshot': [(bytes) => bytes.subarray(0, firstFrameBytes(bytes)), 50, 70],
+  'has corrupt bytes': [(bytes) => bytes.fill(7, 200_000, 200_003), 900, 999],
+  'has a corrupt length in its first frame': [(bytes) => bytes.fill(255, 0, 4), 900, 999],
+  'has a zeroed range that spans frames': [(bytes) => bytes.fill(0, 50_000, 250_000), 500, 650],
   'ends in zeros': [(bytes) => Buffer.concat([bytes, Buffer.alloc(4_096)]), 1_000, 1_000],
-  'is text': [() => Buffer.from('not what was saved'), 0, 0],
+  'contains unrelated text': [() => Buffer.from('not what was saved'), 0, 0],
   'is empty': [() => Buffer.alloc(0), 0, 0],
 }
 

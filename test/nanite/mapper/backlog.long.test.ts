@@ -27,7 +27,7 @@ t.test('runs every push in order even while requests time out and the agent stal
     await sim.run(400)
   }
   await sim.run(60_000)
-  t.ok(unanswered > 100, `${unanswered} requests were not answered`)
+  t.ok(unanswered > 100, `${unanswered} requests got no response`)
   t.equal(
     sent()
       .filter((i) => i !== -1)

@@ -54,7 +54,11 @@ t.test(
       const { name, script } = members[i]!
       if (signal === 'SIGKILL') killed.add(name)
       script.child.kill(signal)
-      t.strictSame([await script.ended, script.stderr], [signal === 'SIGKILL' ? null : 0, ''], `${signal} ends ${name}`)
+      t.strictSame(
+        [await script.ended, script.stderr],
+        [signal === 'SIGKILL' ? null : 0, ''],
+        `${name} exits on ${signal}`,
+      )
     }
 
     /**
@@ -108,7 +112,7 @@ t.test(
     t.strictSame(
       idsOf(({ id }) => ledger.count('answered', id) > ran(id)),
       [],
-      'an answered request has run',
+      'every request with a response has run',
     )
     t.strictSame(
       idsOf(({ id, kind, isHandedOver }) => kind === 'stored' && isHandedOver && ran(id) === 0),

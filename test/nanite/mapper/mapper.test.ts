@@ -47,8 +47,8 @@ long('every request calls back once within its timeout while agents crash and re
   t.strictSame([...new Set(outcomes)], [1], 'each request has exactly one outcome')
   t.equal(answered + [...codes.values()].reduce((sum, count) => sum + count, 0), outcomes.length)
   t.ok(latestMs <= 2_010, `${latestMs} ms`)
-  t.ok(answered > outcomes.length * 0.99, `${answered} answered, ${JSON.stringify([...codes])}`)
-  t.comment(`${answered} of ${outcomes.length} answered`, [...codes])
+  t.ok(answered > outcomes.length * 0.99, `${answered} responses, ${JSON.stringify([...codes])}`)
+  t.comment(`${answered} of ${outcomes.length} got a response`, [...codes])
   for (const mapper of mappers) t.equal(mapper.pending, 0)
 })
 

@@ -28,7 +28,7 @@ t.test('concurrent lookups of a host name get the same result, which is cached',
   t.strictSame(both, ['127.0.0.1', '127.0.0.1'])
   let now: string | undefined
   addresses.resolve('localhost', 4, (host) => (now = host))
-  t.equal(now, '127.0.0.1', 'at once')
+  t.equal(now, '127.0.0.1', 'it resolves immediately')
 })
 
 t.test('IPv4 addresses are preferred, and unroutable addresses come last', async (t) => {

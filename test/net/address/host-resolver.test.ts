@@ -119,7 +119,7 @@ t.test("a cached result is used only if it is within the caller's maximum age", 
   at(5_000)
   found = undefined
   ask(10_000)
-  t.equal(found, addresses, 'at once')
+  t.equal(found, addresses, 'it resolves immediately')
   ask(1_000)
   t.equal(asked.length, 2)
 })

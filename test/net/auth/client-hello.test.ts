@@ -56,5 +56,5 @@ t.test('waits for a complete ClientHello, and does not treat a corrupt one as co
   t.equal(offersNetworkKey(Buffer.of(0x16, 3, 1, 0, 1, 1)), false, 'a record that is too short')
   const damaged = Buffer.from(hello)
   damaged.writeUInt8(255, 5 + 4 + 2 + 32)
-  t.equal(offersNetworkKey(damaged), false, 'a session id behind the end')
+  t.equal(offersNetworkKey(damaged), false, 'a session ID that extends past the end')
 })

@@ -22,7 +22,7 @@ t.test('each sequence number within the window is accepted once, in any order', 
     }
     highest = Math.max(highest, number)
   }
-  t.ok(taken > 10_000 && late > 1_000, `${taken} taken, ${late} late`)
+  t.ok(taken > 10_000 && late > 1_000, `${taken} accepted, ${late} late`)
 })
 
 t.test('supports sequence numbers up to 2^32 - 1', async (t) => {

@@ -62,9 +62,9 @@ t.test('a socket stays paused for an extra event loop iteration after a read far
   const socket = new FakeSocket()
   new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 25), 0))
   await nextTurn()
-  t.ok(socket.isPaused, 'at the end of that turn')
+  t.ok(socket.isPaused, 'at the end of that event loop iteration')
   await nextTurn()
-  t.notOk(socket.isPaused, 'at the end of the next')
+  t.notOk(socket.isPaused, 'at the end of the next iteration')
 })
 
 t.test('compressed input is processed in small pieces, and promise callbacks count toward the budget', async (t) => {

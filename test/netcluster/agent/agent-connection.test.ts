@@ -86,7 +86,7 @@ long("a stalled agent doesn't block other agents, and is later told how many mes
   await until(() => stalled.frames.some(isAfter))
   const heard = stalled.frames.filter((frame) => frame[0] === frameKinds.message).length
   const left = missed().reduce((sum, frame) => sum + Buffer.from(frame).readUInt32BE(1), 0)
-  t.equal(heard + left, count + 2, `heard ${heard}, missed ${left}`)
+  t.equal(heard + left, count + 2, `received ${heard}, missed ${left}`)
   t.ok(left > 0)
   t.ok(heard * 100_000 >= 16 * 1024 * 1024)
 })

@@ -44,7 +44,7 @@ t.test('agents reconnect to a restarted server, and every lost message is report
     'in order',
   )
   const missing = Array.from({ length: emitted }, (_, i) => i).filter((i) => !heard.includes(i))
-  t.comment(`${emitted} emitted, ${heard.length} heard, ${undelivered.size} reported as undelivered`)
+  t.comment(`${emitted} emitted, ${heard.length} received, ${undelivered.size} reported as undelivered`)
   t.strictSame(
     missing.filter((n) => !undelivered.has(n)),
     [],

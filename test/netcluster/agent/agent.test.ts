@@ -12,7 +12,11 @@ t.test('a message reaches each agent on its channel once, and its sender receive
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('log', { text: 'TESTE' })
-  t.strictSame(one.packets, [{ channel: 'A', broadcast: false, event: 'log', data: { text: 'TESTE' } }], 'at once')
+  t.strictSame(
+    one.packets,
+    [{ channel: 'A', broadcast: false, event: 'log', data: { text: 'TESTE' } }],
+    'it arrives immediately',
+  )
   one.agent.emit('end', undefined, true)
   t.strictSame(await two.before('end'), ['A:log'])
   t.match(two.packets[1], { broadcast: true, data: undefined })

@@ -5,7 +5,7 @@ import { captureWarnings } from '../../fixtures/warnings.js'
 import { on, serve, socketFolder } from '../fixtures/channels.js'
 import { isWindows } from '../../fixtures/platform.js'
 
-const options = { skip: isWindows && 'Windows has no tally' }
+const options = { skip: isWindows && 'Windows has no message count file' }
 
 t.test("readAndDelete() returns the last count only once, even if the writer wasn't closed", options, async (t) => {
   const folder = await socketFolder(t)

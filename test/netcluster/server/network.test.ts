@@ -97,7 +97,7 @@ t.test('servers discover each other by multicast', async (t) => {
   const met = connected(A, B).then(() => 'met')
   const how = await Promise.race([met, warned])
   if (how instanceof Error) {
-    t.pass('skipped', { skip: `no multicast here: ${how.message}` })
+    t.pass('skipped', { skip: `multicast is unavailable: ${how.message}` })
     return
   }
   C.agent.emit('mine')

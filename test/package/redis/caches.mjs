@@ -6,7 +6,7 @@ import { compare, inTurn, until } from './compare.mjs'
 const cacheOf = ({ client, name, store }) =>
   new Keyv(client ? new KeyvRedis(client) : keyvStore(store), { namespace: name })
 
-compare('a cache returns the same for each kind of key and value', (places) => {
+compare('a cache returns the same results as on Redis for every kind of key and value', (places) => {
   const [one, other] = places.map(cacheOf)
   const values = [
     0,
@@ -31,7 +31,7 @@ compare('a cache returns the same for each kind of key and value', (places) => {
   )
 })
 
-compare('a cache reads, lists and deletes many keys, within its namespace', async (places) => {
+compare('a cache reads, lists and deletes multiple keys within its namespace', async (places) => {
   const [one, other] = places.map(cacheOf)
   const neighbour = cacheOf({ ...places[0], name: `${places[0].name}2` })
   await neighbour.set('a', 'stays')
@@ -45,7 +45,7 @@ compare('a cache reads, lists and deletes many keys, within its namespace', asyn
   return [listed, results, await other.get('d'), await neighbour.get('a')]
 })
 
-compare('a value ends with its ttl, also one from an environment variable', async (places, t) => {
+compare('a value expires after its TTL, even if the TTL comes from an environment variable', async (places, t) => {
   const [one, other] = places.map(cacheOf)
   const results = await inTurn([0, Number.NaN, '', 50, '50'], (ttl, at) => one.set(`${at}`, at, ttl))
   await until(t, async () => !(await other.has('3')) && !(await other.has('4')))
@@ -53,7 +53,7 @@ compare('a value ends with its ttl, also one from an environment variable', asyn
 })
 
 compare(
-  'only Redis keeps a large value or a long key, and refuses a negative ttl',
+  'only Redis accepts a large value or a long key, and rejects a negative TTL',
   async ([place]) => {
     const cache = cacheOf(place)
     await cache.set('large', 'old')

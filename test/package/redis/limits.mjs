@@ -33,7 +33,7 @@ for (const [version, limiter] of [
       ),
     )
 
-  compare(`version ${version} counts the requests of each key`, async (places, t) => {
+  compare(`version ${version} counts requests per key`, async (places, t) => {
     const queries = ['', '?key=', '?key=ü', `?key=${'x'.repeat(5_000)}`]
     return inTurn(
       queries.flatMap((query) => Array(5).fill(`/200${query}`)),
@@ -41,7 +41,7 @@ for (const [version, limiter] of [
     )
   })
 
-  compare(`version ${version} admits exactly its limit of a burst`, async (places, t) => {
+  compare(`version ${version} allows exactly as many requests of a burst as its limit`, async (places, t) => {
     const get = await site(t, places, { limit: 25 })
     return (await Promise.all(Array(60).fill('/200').map(get))).filter(({ status }) => status === 200).length
   })
@@ -49,7 +49,7 @@ for (const [version, limiter] of [
   for (const skip of ['skipSuccessfulRequests', 'skipFailedRequests']) {
     // Use a single app, because the limiter decrements its hit count after responding, and a second app might not see
     // the new count immediately.
-    compare(`version ${version} takes requests back with ${skip}`, async ([place], t) =>
+    compare(`version ${version} excludes requests from the count with ${skip}`, async ([place], t) =>
       inTurn(
         Array.from({ length: 10 }, (_, at) => (at % 2 ? '/200' : '/401')),
         await site(t, [place], { [skip]: true }),
@@ -58,7 +58,7 @@ for (const [version, limiter] of [
   }
 }
 
-compare('steady requests do not extend a window, also one that is given as a string', ([place], t) =>
+compare('steady requests do not extend a window, even if windowMs is a string', ([place], t) =>
   inTurn([100, '100'], async (ms) => {
     const store = storeOf(place)
     await store.init({ windowMs: ms })
@@ -68,7 +68,7 @@ compare('steady requests do not extend a window, also one that is given as a str
 )
 
 compare(
-  'only Redis counts below zero, and answers for an unknown client',
+  'only Redis counts below zero, and returns a result for an unknown client',
   async ([place]) => {
     const store = storeOf(place)
     await store.init({ windowMs })
@@ -88,7 +88,7 @@ const flexibleOf = ({ client, name, store }, options) =>
   })
 
 for (const options of [{ duration: 3_600 }, { duration: 0 }, { duration: 3_600, blockDuration: 7_200 }]) {
-  compare(`the example for rate-limiter-flexible counts the same with ${JSON.stringify(options)}`, (places) => {
+  compare(`the rate-limiter-flexible example counts as on Redis with ${JSON.stringify(options)}`, (places) => {
     const limiters = places.map((place) => flexibleOf(place, options))
     const calls = [
       ['get'],
@@ -118,7 +118,7 @@ for (const options of [{ duration: 3_600 }, { duration: 0 }, { duration: 3_600, 
   })
 }
 
-compare('the example for rate-limiter-flexible begins a new window under steady requests', async ([place], t) => {
+compare('the rate-limiter-flexible example starts a new window under steady requests', async ([place], t) => {
   const limiter = flexibleOf(place, { duration: 1 })
   await limiter.penalty('anna')
   return until(t, async () => (await limiter.penalty('anna')).isFirstInDuration)

@@ -56,7 +56,7 @@ const visit =
   'login count count/save count/unawaited count/reload destroy login/save regenerate/login unset login expire'
 for (const options of [{}, { cookie }, { cookie, rolling: true }, { cookie, resave: true, saveUninitialized: true }]) {
   for (const kind of Object.keys(responses).filter((name) => name !== 'hours')) {
-    compare(`a visit with ${kind} responses and ${JSON.stringify(options)} goes the same way`, async (places, t) =>
+    compare(`a session with ${kind} responses and ${JSON.stringify(options)} behaves as on Redis`, async (places, t) =>
       inTurn(
         visit.split(' ').flatMap((path) => [`/${path}/${kind}`, '/json']),
         await site(t, places, options),
@@ -65,11 +65,11 @@ for (const options of [{}, { cookie }, { cookie, rolling: true }, { cookie, resa
   }
 }
 
-compare('the response to a login that is saved without a callback arrives whole', async (places, t) =>
+compare('a login that is saved without a callback gets a complete response', async (places, t) =>
   inTurn(Object.keys(responses), async (kind) => (await site(t, places))(`/login/unawaited/${kind}`)),
 )
 
-compare('a missing or impossible id means no session', ([place]) => {
+compare('a missing or invalid ID returns no session', ([place]) => {
   const store = storeOf(place)
   return inTurn([undefined, null, false, '', 5, {}, '\ud800', 'x'.repeat(600)], async (id) => {
     await store.touch(id, { cookie: {} })
@@ -78,7 +78,7 @@ compare('a missing or impossible id means no session', ([place]) => {
   })
 })
 
-compare('the store lists, shortens and clears sessions', async (places, t) => {
+compare('the store lists sessions, shortens their TTL and clears them', async (places, t) => {
   const [one, other] = places.map(storeOf)
   for (const id of ['a', 'b']) await one.set(id, { id, cookie: {} })
   const listed = [new Set(await other.ids()), await other.length(), await other.get('a')]
@@ -98,7 +98,7 @@ const overtaken = (slowPath, fastPath) => async (places, t) => {
   await late
   return Object.keys(JSON.parse((await get('/json')).text))
 }
-compare('a slow read keeps the change of another request', overtaken('/pause/json', '/count/json'))
+compare("a slow read does not overwrite another request's change", overtaken('/pause/json', '/count/json'))
 compare('a slow read does not undo a logout', overtaken('/pause/json', '/destroy/json'))
 compare('the later of two saves wins', overtaken('/pause/save/json', '/count/json'))
 compare('only on Redis, a slow save undoes a logout', overtaken('/pause/save/json', '/destroy/json'), {
@@ -107,14 +107,14 @@ compare('only on Redis, a slow save undoes a logout', overtaken('/pause/save/jso
 })
 
 compare(
-  'only Redis forgets a change of the cookie alone',
+  'only Redis loses a change that affects just the cookie',
   async (places, t) =>
     (await inTurn(['/login/json', '/remember/json', '/hours'], await site(t, places, { cookie }))).at(-1).text,
   { redis: '1', store: '24' },
 )
 
 compare(
-  'only Redis lists sessions as an array, and saves an empty id',
+  'only Redis lists sessions as an array, and saves a session with an empty ID',
   async ([place]) => {
     const store = storeOf(place)
     return [Array.isArray(await store.all()), await store.set('', {}).catch(({ code }) => code)]

@@ -167,10 +167,10 @@ const onLinux = { skip: process.platform !== 'linux' }
 const burst = (bytes: number): string =>
   `for (let n = 0; n < 10; n++) peer.set('key ' + n, Buffer.alloc(${bytes / 10}, n))`
 const unread = {
-  'writes of its own turn': burst(20_000),
-  'writes of earlier turns': `${burst(20_000)}; await taken()`,
-  'more earlier writes than one batch': `${burst(70_000)}; await taken()`,
-  'such writes, and a last one that fits a datagram': `${burst(70_000)}; await taken(); peer.set('last', 1)`,
+  'writes from the last event loop iteration': burst(20_000),
+  'writes from earlier event loop iterations': `${burst(20_000)}; await taken()`,
+  'more than one batch of earlier writes': `${burst(70_000)}; await taken()`,
+  'a large backlog followed by a write that fits in a datagram': `${burst(70_000)}; await taken(); peer.set('last', 1)`,
 }
 for (const [name, code] of Object.entries(unread)) {
   t.test(`process.exit() warns if a paused peer has not read ${name}`, onLinux, async (t) => {

@@ -57,19 +57,22 @@ t.test('two new peers that find each other are not ready while an incompatible s
 })
 
 for (const isFounder of [true, false]) {
-  t.test(`a ${isFounder ? 'founder with company' : 'joined peer'} stays ready when new seeds reject it`, async (t) => {
-    const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
-    Object.assign(gossip, { isComplete: true, isFounder })
-    world.live = Number(isFounder)
-    for (const seed of ['a:1', 'b:1', 'a:1']) refusing.add(seed, foreign, 'cluster')
-    t.equal(refusing.notReadyReason, undefined)
-    world.live = 0
-    t.equal(refusing.notReadyReason, undefined, 'even once the other members have left')
-    refusing.start()
-    gossip.isFounder = true
-    refusing.add('a:1', foreign, 'cluster')
-    t.match(refusing.notReadyReason, /a:1/, 'after a restart, it is a lone founder')
-  })
+  t.test(
+    `a ${isFounder ? 'founder that others have joined' : 'joined peer'} stays ready when new seeds reject it`,
+    async (t) => {
+      const { world, refusing, gossip } = refusals(['a:1', 'b:1'])
+      Object.assign(gossip, { isComplete: true, isFounder })
+      world.live = Number(isFounder)
+      for (const seed of ['a:1', 'b:1', 'a:1']) refusing.add(seed, foreign, 'cluster')
+      t.equal(refusing.notReadyReason, undefined)
+      world.live = 0
+      t.equal(refusing.notReadyReason, undefined, 'even once the other members have left')
+      refusing.start()
+      gossip.isFounder = true
+      refusing.add('a:1', foreign, 'cluster')
+      t.match(refusing.notReadyReason, /a:1/, 'after a restart, it is a lone founder')
+    },
+  )
 }
 
 t.test('an isolated peer is not ready if two former members reject it, as after a missed key rotation', async (t) => {

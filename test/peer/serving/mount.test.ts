@@ -122,7 +122,7 @@ t.test('WebSocket requests under http.path go to the peer, and all others go to 
   live.send(JSON.stringify({ type: 'hello', version: liveVersion, token }))
   t.match(JSON.parse(String((await once(live, 'message'))[0])), { type: 'snapshot', self: { writes: 'token' } })
   t.match(await once(open('/cluster/nothing'), 'error'), [{ message: /404/ }])
-  t.match(await once(open('/nothing'), 'error'), [{ message: /400/ }], 'as the server answers')
+  t.match(await once(open('/nothing'), 'error'), [{ message: /400/ }], "the server's own response")
 })
 
 t.test('a request with an Upgrade: h2c header is served as a normal request, including its body', async (t) => {

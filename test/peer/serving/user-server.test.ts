@@ -64,7 +64,7 @@ function withEcho<S extends SharedServer>(t: Test, server: S): S {
 
 for (const [name, options] of [
   ['open', {}],
-  ['closed by a key', { network }],
+  ['secured with a network key', { network }],
 ] as const) {
   t.test(`HTTP, WebSockets and a cluster that is ${name} share a port`, async (t) => {
     const peer = await pair(
@@ -127,7 +127,7 @@ t.test("server.listening and server.address() reflect the peer's port until the 
   t.equal(server.address(), null)
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.not((server.address() as AddressInfo).port, peer.port)
-  await t.rejects(peer.start().ready(), { code: 'ERR_OPTION' }, 'it listens by itself now')
+  await t.rejects(peer.start().ready(), { code: 'ERR_OPTION' }, 'it now listens on its own')
   await new Promise((resolve) => server.close(resolve))
   await peer.start().ready()
   t.ok(server.listening)

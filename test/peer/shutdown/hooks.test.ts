@@ -72,7 +72,7 @@ t.test('while the last peer shuts down, a running job can still use services, jo
   await sim.run(100)
   const tookMs = await stop({ drainMS: 500, grace: 60_000 })
   t.strictSame(seen, [4, 130, 'string', ['echo']])
-  t.ok(tookMs < 7_000, `the stop ends with the work, after ${tookMs} ms`)
+  t.ok(tookMs < 7_000, `the shutdown finishes as soon as the work does, after ${tookMs} ms`)
   t.strictSame(lines, [])
   await t.rejects(work.request('double', 1), { message: /dispatcher was stopped/ })
 })
@@ -227,7 +227,7 @@ type Stop = (cluster: Cluster, layer: Stoppable) => Promise<void>
 const stopPairs: Record<string, [Stop, Stop]> = {
   'the peer, then the layer': [({ peer }) => peer.stop(long), (_, layer) => layer.stop(long)],
   'the peer, then the layer without grace': [({ peer }) => peer.stop(long), (_, layer) => layer.stop()],
-  'the peer with a drain, then the layer without grace': [
+  'the peer with drainMS, then the layer without grace': [
     ({ peer }) => peer.stop({ ...long, drainMS: 500 }),
     (_, layer) => layer.stop(),
   ],
@@ -368,7 +368,7 @@ t.test('start() interrupts a graceful shutdown, and a graceful stop() during sta
   const second = new Dispatcher(peer, { queue })
   second.lead('chief', never)
   await peer.start().stop({ drainMS: 5_000, grace: 5_000 })
-  t.strictSame(lossesOf(peer), { jobs: 1 }, 'a leader that has not begun is no loss')
+  t.strictSame(lossesOf(peer), { jobs: 1 }, "a leader that has not started isn't reported as lost")
   t.throws(() => second.serve('late', () => 1), { code: 'ERR_STOPPED' })
 })
 

@@ -16,7 +16,7 @@ async function setUp() {
   return { sim, queue, peer: sim.peers[0], work, other, third, sleep }
 }
 
-const earlierStops = { alone: undefined, 'in the drain of its peer': { drainMS: 5_000, grace: 20_000 } }
+const earlierStops = { alone: undefined, 'while its peer is draining': { drainMS: 5_000, grace: 20_000 } }
 
 for (const [when, earlier] of Object.entries(earlierStops)) {
   t.test(`a dispatcher that stops ${when} takes no new work, but still serves calls from its own job`, async (t) => {

@@ -9,8 +9,8 @@ const writes: Record<string, (peer: Telepathine) => unknown> = {
   'an event': (peer) => peer.say('event'),
   'a published message': (peer) => pubsub(peer).publish('event'),
   'a key': (peer) => peer.set('key', 1),
-  'an entry of a map': (peer) => peer.map('map').set('key', 1),
-  'a count': (peer) => peer.counter('counter').add(1),
+  'a map entry': (peer) => peer.map('map').set('key', 1),
+  'a counter increment': (peer) => peer.counter('counter').add(1),
 }
 const writeAll = (peer: Telepathine): unknown => Object.values(writes).map((write) => write(peer))
 const advice = 'await peer.ready() before stop()'

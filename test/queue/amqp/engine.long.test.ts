@@ -433,7 +433,7 @@ t.test('the AMQP engine, connected to RabbitMQ', { skip }, async (t) => {
       await broker.model?.close()
     }
     await until(() => received.length === 5)
-    t.ok((received[4] as Delivery).attempt <= 2, 'four returns count as one attempt')
+    t.ok((received[4] as Delivery).attempt <= 2, 'four returns are treated as one attempt')
   })
 
   await t.test("a consumer's concurrency may exceed the AMQP prefetch limit", async (t) => {

@@ -25,7 +25,7 @@ t.test('while the outcome stream is replayed, listeners are not called until the
   t.equal(outcomes.get('x'), undefined)
   t.strictSame(outcomes.get('y'), bytes('done'))
   outcomes.add('x', bytes('well'))
-  t.strictSame(seen, ['done', 'well'], 'later outcomes are reported at once')
+  t.strictSame(seen, ['done', 'well'], 'later outcomes are reported immediately')
 })
 
 t.test('the cache keeps the first value of a claim, but the latest value of an outcome', async (t) => {

@@ -149,5 +149,5 @@ t.test('changes() lists the records changed since an earlier call, or undefined 
   table.put(['records'], Number(later.mark) + 1)
   t.equal((await changes(later.mark)).names, undefined, 'an earlier release has changed one')
   table.put(['records'], 1)
-  t.equal((await changes(later.mark)).names, undefined, 'the revisions have begun again')
+  t.equal((await changes(later.mark)).names, undefined, 'the revisions have restarted')
 })

@@ -132,8 +132,8 @@ t.test('the JetStream engine', { skip }, async (t) => {
   })
 
   for (const [how, name] of [
-    ['-NAK', 'is delivered again'],
-    ['+ACK', 'is acknowledged after all'],
+    ['-NAK', 'is redelivered'],
+    ['+ACK', 'is finally acknowledged'],
   ] as const) {
     await t.test(`a dead letter can be retried before its original message ${name}`, async (t) => {
       const send = await halfBuried(t, `early${how.slice(1)}`)

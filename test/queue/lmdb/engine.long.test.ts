@@ -238,7 +238,7 @@ t.test("supports more concurrent readers than LMDB's default limit of 126", asyn
 t.test(
   'on a full disk, rejects new jobs and keeps the stored ones',
   {
-    skip: spawnSync('prlimit', ['--version']).status !== 0 && 'LEFT OUT: there is no prlimit on this machine',
+    skip: spawnSync('prlimit', ['--version']).status !== 0 && 'LEFT OUT: prlimit is not installed',
   },
   async (t) => {
     const folder = await folderOf(t)
@@ -289,7 +289,7 @@ t.test('process.exit() during a write exits cleanly, and does not block other wr
   for (const turns of ['1', '2']) {
     const child = run('exiting', `file://${folder}`, turns)
     const ended = await Promise.all([text(child.stdout), once(child, 'exit')])
-    t.strictSame(ended, ['exits\n', [0, null]], `after ${turns} turns`)
+    t.strictSame(ended, ['exits\n', [0, null]], `after ${turns} event loop iterations`)
     await engine.add(job(`after-${turns}`))
   }
   await engine.close()

@@ -98,7 +98,7 @@ async function counter(t: Test, change: (database: Database) => object, options:
 }
 
 const otherVersions: Record<string, (database: Database) => object> = {
-  'has no ids of transactions': () => ({ getWriteTxnId: undefined }),
+  'has no transaction IDs': () => ({ getWriteTxnId: undefined }),
   'drops a transaction within a batch': (database) => {
     const run = database.transactionSync.bind(database)
     return { transactionSync: (act: () => void, flags?: number) => flags ?? run(act) }

@@ -85,7 +85,7 @@ t.test('with a read-only PostgreSQL server', { skip: noPostgres ?? false }, asyn
       }
       for (const [name, write] of Object.entries(writes)) t.match(await errorOf(write()), refusal, name)
       await client.end()
-      t.equal(await store.get('k'), 1, 'reads go on')
+      t.equal(await store.get('k'), 1, 'reads still work')
 
       const [before, beganAt] = [relay.connections, performance.now()]
       for (let n = 0; n < 200; n++) await errorOf(store.set('k', 2))

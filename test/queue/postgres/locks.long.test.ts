@@ -24,7 +24,7 @@ t.test('a process waiting for a lock is told its position in the queue', { skip:
   await tryLock()
   const { behind: before } = await tryLock()
   t.match(before, [{ 0: 1, 2: 2 }])
-  t.strictSame((await tryLock()).behind, before, 'the line stands still')
+  t.strictSame((await tryLock()).behind, before, 'the line of waiters does not advance')
   await first?.release()
   const held = await second
   const { behind: after } = await tryLock()

@@ -78,10 +78,10 @@ t.test('sharing a schema with release 1.3.0', { skip: noPostgres ?? false }, asy
   }
 
   for (const [origin, version, migrate] of [
-    ['of 1.3.0', 2, () => migrated(second.schemaSql)],
-    ['of this release', functionsVersion, () => migrated(schemaSql)],
+    ['from 1.3.0', 2, () => migrated(second.schemaSql)],
+    ['from this release', functionsVersion, () => migrated(schemaSql)],
     ['upgraded from 1.2.0', functionsVersion, () => migrated(first.schemaSql, schemaSql)],
-    ['upgraded and taken back', functionsVersion, () => migrated(second.schemaSql, schemaSql, second.schemaSql)],
+    ['upgraded and rolled back', functionsVersion, () => migrated(second.schemaSql, schemaSql, second.schemaSql)],
   ] as const) {
     await t.test(`both releases work together without permission to migrate (schema ${origin})`, async (t) => {
       const schema = await migrate()

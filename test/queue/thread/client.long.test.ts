@@ -83,7 +83,7 @@ t.test('the worker thread of a PostgreSQL queue', { skip: noPostgres ?? skipWith
     t.equal(readFileSync(join(cwd, 'seen'), 'utf8'), 'ipv4first,false,1234')
   })
 
-  const skip = !('setDefaultCACertificates' in tls) && 'this Node.js cannot change its default authorities'
+  const skip = !('setDefaultCACertificates' in tls) && 'this Node.js version cannot change its default CA certificates'
   await t.test("trusts the program's default CA certificates", { skip }, async (t) => {
     const cwd = t.testdir({
       // This script puts a TLS proxy in front of the server.

@@ -55,12 +55,12 @@ t.test('an owner replaced for refusing connections may still emit an event that 
 })
 
 const faults: Record<string, Partial<typeof known>> = {
-  'the port of another machine refuses': { refusingMachine: 1 },
+  'the refused connection is to another machine': { refusingMachine: 1 },
   'the hosts wait for leases': { waitForLease: true },
-  'the owner is not replaced yet': { replacedAt: 500 },
+  'the owner has not been replaced yet': { replacedAt: 500 },
   'the event has changed the state': { lateMethod: 'write' },
-  'no report follows': { later: [3] },
-  'an event of the successor comes before the report': { later: [3, 4, 'missed'] },
+  'the gap is never reported': { later: [3] },
+  'an event from the next owner arrives before the gap is reported': { later: [3, 4, 'missed'] },
 }
 
 for (const [fault, changes] of Object.entries(faults)) {

@@ -43,7 +43,7 @@ t.test('an expired value may be readable only if the owner has set it again', as
   t.notOk(isViolated(1_000, Infinity))
   t.ok(isViolated(1_000), 'not set again')
   t.ok(isViolated(Infinity, 1_000), 'the lasting value was the earlier one')
-  t.ok(isViolated(5_000, Infinity), 'no lifetime has ended')
+  t.ok(isViolated(5_000, Infinity), 'no TTL has expired')
 })
 
 t.test('a peer may set its own expired key again before the expiry notification', async (t) => {

@@ -150,7 +150,7 @@ t.test('a value that was written several times may stay readable until the longe
       ['1', 1_000],
       ['1', 5_000],
     ]),
-    'all lifetimes have ended',
+    'all TTLs have expired',
   )
   t.ok(
     isViolated([

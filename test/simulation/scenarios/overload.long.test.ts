@@ -8,7 +8,7 @@ t.test('without packet loss, the reported traffic overhead matches the bytes tha
     (Number(figures.newsBytesPerPeerPerSecond) + Number(figures.repairBytesPerPeerPerSecond)) * peers * seconds
   const expected = sentBytes / (Number(figures.accepted) * valueBytes * (peers - 1))
   const moved = Number(figures.movedPerNewByte)
-  t.ok(Math.abs(moved / expected - 1) < 0.05, `${moved} beside ${expected}`)
+  t.ok(Math.abs(moved / expected - 1) < 0.05, `${moved}, expected about ${expected}`)
 })
 
 t.test('link bandwidth limits the rate at which updates reach other peers', async (t) => {

@@ -59,6 +59,6 @@ long('random bytes after a valid header cause no exception and no large allocati
     most = Math.max(most, process.memoryUsage().arrayBuffers - before)
     for (const notice of gossip.takeEffects().notices) if (notice.kind === 'rejected') reasons.add(notice.reason)
   }
-  t.ok(reasons.size > 4, `refused for: ${[...reasons].join(', ')}`)
+  t.ok(reasons.size > 4, `rejected for: ${[...reasons].join(', ')}`)
   t.ok(most <= 1 << 20, `at most ${most} bytes for one message of some 200`)
 })

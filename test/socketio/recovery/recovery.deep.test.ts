@@ -127,7 +127,7 @@ t.test('200 clients receive each packet once and in order during a rolling deplo
   }
   t.strictSame(await site.end(), [])
   const total = site.all.reduce((sum, { script }) => sum + Number(script.lines[1]), 0)
-  t.equal(site.refused, 0, `${site.recovered} recoveries, ${site.refused} refusals`)
+  t.equal(site.refused, 0, `${site.recovered} recoveries, ${site.refused} rejections`)
   t.equal(site.clients.filter((runs) => runs.flat().length === total).length, 200, `clients with all ${total} packets`)
 })
 
@@ -137,7 +137,7 @@ t.test('after a server is killed, each client either gets every packet or is tol
   site.live.delete(victim)
   victim.script.child.kill('SIGKILL')
   t.strictSame(await site.end(), [])
-  t.ok(site.recovered > 0 && site.refused > 0, `${site.recovered} recoveries, ${site.refused} refusals`)
+  t.ok(site.recovered > 0 && site.refused > 0, `${site.recovered} recoveries, ${site.refused} rejections`)
 })
 
 t.test('after a server stalls for 40 s, each client gets every packet or is told that recovery failed', async (t) => {
@@ -147,5 +147,5 @@ t.test('after a server stalls for 40 s, each client gets every packet or is told
   await sleep(40_000)
   child.kill('SIGCONT')
   t.strictSame(await site.end(), [])
-  t.ok(site.recovered > 0, `${site.recovered} recoveries, ${site.refused} refusals`)
+  t.ok(site.recovered > 0, `${site.recovered} recoveries, ${site.refused} rejections`)
 })

@@ -15,7 +15,7 @@ for (let seed = first; seed < first + count; seed++) {
     t.test(`after a server ${fault}, a client gets every packet or is told it did not (seed ${seed})`, async (t) => {
       const { flaws, recovered, refused } = await underFault(fault, seed, 200)
       t.strictSame(flaws, [])
-      t.ok(recovered > 0 && refused > 0, `${recovered} recoveries, ${refused} refusals`)
+      t.ok(recovered > 0 && refused > 0, `${recovered} recoveries, ${refused} rejections`)
     })
   }
 }

@@ -37,7 +37,7 @@ t.test('starts queued calls asynchronously and in order when capacity becomes av
     )
   }
   for (const name of ['a', 'b', 'c', 'd', 'e']) wait(name)
-  t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls wait as may be under way')
+  t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls can wait as can be in flight')
   t.throws(() => queue.check(), { code: 'ERR_OVERLOAD' })
   queue.pending--
   queue.callEnded()

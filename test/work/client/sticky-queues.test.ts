@@ -88,7 +88,7 @@ seeded("preserves each caller's call order when two callers compete for a busy w
     )
   }
   const errors = calls.flatMap(({ error }) => error ?? [])
-  t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were refused`)
+  t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were rejected`)
 })
 
 t.test('a call rejected as busy is not retried if the worker accepted a later call with its routing key', async (t) => {

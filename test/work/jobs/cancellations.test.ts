@@ -8,7 +8,7 @@ t.test('a canceled job stays canceled when its worker dies', async (t) => {
   await sim.run(100)
   t.equal(await crew.value(crew.work(0).cancel(token)), true)
   sim.crash(1)
-  crew.work(0).serve('wipe', () => t.fail('begun again'), { durable: true })
+  crew.work(0).serve('wipe', () => t.fail('the job started again'), { durable: true })
   t.match(await crew.error(crew.work(0).outcome(token)), { code: 'ERR_ABORTED' })
   t.strictSame(await crew.work(0).queues(), [])
 })

@@ -65,9 +65,9 @@ t.test("a frozen worker keeps its job, but a killed worker's job moves to anothe
   t.equal(
     other.reports.some(({ what }) => what === 'began'),
     false,
-    'no other worker begins it',
+    'no other worker starts it',
   )
-  t.match((await work.jobs('wait', { state: 'running' })).jobs, [{ token: waits }], 'it is listed without an answer')
+  t.match((await work.jobs('wait', { state: 'running' })).jobs, [{ token: waits }], 'it is listed without a response')
   holder.signal('SIGCONT')
   await until(() => peer.livePeers().length === 2)
   holder.signal('SIGKILL')
@@ -89,7 +89,7 @@ t.test('a synchronous handler keeps its job while it blocks the event loop', asy
   t.strictSame(
     begun.map((each) => each.pid),
     [pid],
-    'begun once',
+    'it started once',
   )
 })
 

@@ -193,7 +193,7 @@ t.test('outcome() rejects when its dispatcher stops or the queue is closed', asy
   const stopped = t.rejects(others, { code: 'ERR_STOPPED' })
   await other.stop()
   await stopped
-  t.equal(await Promise.race([own.catch(() => 'rejected'), work.peek(token)]), undefined, 'other waits go on')
+  t.equal(await Promise.race([own.catch(() => 'rejected'), work.peek(token)]), undefined, 'other waits continue')
   await Promise.all([t.rejects(own, { code: 'ERR_STOPPED' }), work.stop()])
   const again = new Dispatcher(peer, { queue })
   await Promise.all([t.rejects(again.outcome(token), { code: 'ERR_QUEUE', message: /closed/ }), queue.close()])
@@ -453,7 +453,7 @@ t.test('errors from outcome() set maybeExecuted if the job may have started', as
   t.strictSame(await maybe(runs, { signal: AbortSignal.abort() }), ['ERR_ABORTED', true])
   const late = await work.enqueue('late', '', { expiresAt: crew.sim.now() })
   work.serve('late', () => 1, { durable: true })
-  t.strictSame(await maybe(late), ['ERR_TIMEOUT', false], 'the job was never begun')
+  t.strictSame(await maybe(late), ['ERR_TIMEOUT', false], 'the job never started')
   const waits = crew.watch(work.outcome(runs))
   await crew.settles(work.stop({ grace: 0 }))
   t.match(waits.error, { code: 'ERR_STOPPED', maybeExecuted: true })

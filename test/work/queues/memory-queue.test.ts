@@ -38,7 +38,7 @@ t.test("a peer's jobs and locks are released when it crashes, but not when it st
   t.strictSame([await crew.value(outcome), await crew.value(locked)], [2, 'next'])
   const unanswered = crew.watch(old.queues())
   t.equal(await crew.value(restart(1).outcome(token)), 2)
-  t.notOk(unanswered.isSettled, 'a dead process gets no answers')
+  t.notOk(unanswered.isSettled, 'a dead process gets no responses')
   await queue.close()
 })
 

@@ -74,5 +74,5 @@ t.test("a burst of entity calls or idle entity listeners does not keep callers f
   t.strictSame(await fill(work[2]), [4, 4], 'after a burst')
   for (let i = 0; i < 20; i++) rooms[3]!.listen(`room ${i}`)
   await sim.run(2_000)
-  t.strictSame(await fill(work[2]), [4, 4], 'beside listeners')
+  t.strictSame(await fill(work[2]), [4, 4], 'alongside listeners')
 })

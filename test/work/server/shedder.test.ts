@@ -116,7 +116,7 @@ for (const [expired, gapMs, answered] of [
     const behind = call(1, 2_500)
     await crew.sim.run(3_000)
     t.equal(successes(stale), answered)
-    t.equal(successes([fresh, behind]), 2, 'one call that ends in time ends the shedding')
+    t.equal(successes([fresh, behind]), 2, 'load shedding stops once a call finishes in time')
   })
 }
 

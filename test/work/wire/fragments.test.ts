@@ -96,11 +96,11 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
 
 t.test('the flow control window grows with the round-trip time, but not with queueing delay', async (t) => {
   const near = mostUnacked(0.1, 100_000)
-  t.ok(near < 500_000, `nearby, ${near} bytes are on their way`)
+  t.ok(near < 500_000, `nearby, ${near} bytes are in flight`)
   const far = mostUnacked(50, 100_000)
-  t.ok(far >= 1 << 20, `far away, ${far} bytes are on their way`)
+  t.ok(far >= 1 << 20, `far away, ${far} bytes are in flight`)
   const slow = mostUnacked(1, 1_000)
-  t.ok(slow < 500_000, `over a slow connection, ${slow} bytes are on their way`)
+  t.ok(slow < 500_000, `over a slow connection, ${slow} bytes are in flight`)
 })
 
 for (const [release, ackBytes] of [
@@ -122,7 +122,7 @@ for (const [release, ackBytes] of [
       if (isAcked) sender.handleAck(inputFragment, serial, count)
     }
     t.equal(arrived, 50)
-    t.ok(most < 30, `${most} pieces of 48 KiB were on their way`)
+    t.ok(most < 30, `${most} pieces of 48 KiB were in flight`)
   })
 }
 

@@ -100,7 +100,7 @@ t.test('shutdown loses no calls if a caller recovers briefly, then stalls before
     const calls = crew.watch(crew.sleep(0, 4_000 + stallMs + 100).then(callBoth))
     crew.sim.pause(0, 4_000 + stallMs)
     await crew.sim.run(4_000)
-    t.equal(crew.peer(1).livePeers().length, 1, 'the caller counts as dead, and so gets no broadcast')
+    t.equal(crew.peer(1).livePeers().length, 1, 'the caller is treated as dead, so it gets no broadcast')
     const withdrawn = crew.work(1).stop()
     const stopped = crew.watch(withdrawn.then(() => crew.peer(1).stop()))
     await crew.sim.run(stallMs + 1)

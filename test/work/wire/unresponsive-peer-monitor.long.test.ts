@@ -56,9 +56,9 @@ async function behindProxy(t: Test, options: TelepathineOptions = {}) {
 }
 
 for (const [what, ms, bytes, options] of [
-  ['a short block', 1_000, 1, {}],
-  ['a long block', blockMs, 1, {}],
-  ['large values in a closed cluster', blockMs, 3_000_000, { network: 'a secret that only this test knows' }],
+  ['a short stall', 1_000, 1, {}],
+  ['a long stall', blockMs, 1, {}],
+  ['large values with a network key', blockMs, 3_000_000, { network: 'a secret that only this test knows' }],
 ] as const) {
   t.test(`a request survives a connection reset by a proxy: ${what}`, async (t) => {
     const { script, proxy, work, began } = await behindProxy(t, options)
@@ -101,7 +101,7 @@ t.test('a request survives a handler that blocks for longer than the connection 
   t.equal(await work.request('block', 35_000, { timeout: 0 }), 'done')
 })
 
-for (const { version, commit } of [{ version: 'the sources', commit: undefined }, ...releases]) {
+for (const { version, commit } of [{ version: 'the current code', commit: undefined }, ...releases]) {
   t.test(`a worker running ${version} delivers its result after blocking its event loop`, async (t) => {
     const { work } = await pair(t, serves, {}, commit)
     await work.waitFor('block')
