@@ -55,7 +55,7 @@ t.test('detects an injected bug in which map entries and counter shares are neve
 
 t.test('detects an injected bug in which presence lists ignore deletions', async (t) => {
   const { handleNotices } = PresenceTracker.prototype
-  plant(t, PresenceTracker.prototype, 'notices', function (this: PresenceTracker, batch: readonly Notice[]) {
+  plant(t, PresenceTracker.prototype, 'handleNotices', function (this: PresenceTracker, batch: readonly Notice[]) {
     handleNotices.call(
       this,
       batch.filter(({ kind }) => kind !== 'delete'),
