@@ -33,7 +33,7 @@ export class WriterIdWatcher {
       if (name === 'constructor' || typeof value !== 'function') continue
       const watched = (...args: unknown[]): unknown => {
         const result: unknown = Reflect.apply(value, ids, args)
-        this.#reportChanges(name === 'use')
+        this.#reportChanges(name === 'getOrAssignId')
         return result
       }
       Object.assign(ids, { [name]: watched })

@@ -9,7 +9,7 @@ function readiness(
   isDraining = false,
   mayRead = true,
 ): { status: number; message?: string } {
-  const list = { hasJoined: true, isMembershipComplete: true, notReadyReason: undefined, ...members } as MemberView
+  const list = { hasJoined: true, isComplete: true, notReadyReason: undefined, ...members } as MemberView
   const deps = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
   const route = peerRoutes(deps).find(({ path }) => path === '/readyz')
   let status = 0
@@ -23,8 +23,8 @@ function readiness(
 
 t.test('a peer is ready once it has joined', async (t) => {
   t.match(readiness({}), { status: 200 })
-  t.match(readiness({ hasJoined: false, isMembershipComplete: false }), { status: 503, message: 'still joining' })
-  t.match(readiness({ isMembershipComplete: false }), { status: 503, message: 'has only part' })
+  t.match(readiness({ hasJoined: false, isComplete: false }), { status: 503, message: 'still joining' })
+  t.match(readiness({ isComplete: false }), { status: 503, message: 'has only part' })
 })
 
 t.test('a peer is not ready while it is draining or its seeds reject it', async (t) => {
