@@ -41,7 +41,7 @@ if (selectedParts.some(([, { compare }]) => compare === compareOnLink)) await st
  * How long the donor gets to finish the background work from its writes, which would otherwise inflate its measured CPU
  * time.
  */
-const settleMs = args.quick ? 100 : 1_000
+const donorIdleDelayMs = args.quick ? 100 : 1_000
 const loopback = ['127.0.0.1', '127.0.0.1'] as const
 
 async function measureInitialSync(
@@ -52,7 +52,7 @@ async function measureInitialSync(
   compress: boolean,
 ) {
   const seed = await donor.call('hold', addresses[0], file, compress)
-  await sleep(settleMs)
+  await sleep(donorIdleDelayMs)
   const cpuBefore = await donor.call('cpuMs')
   const joined = await joiner.call('join', addresses[1], seed, compress)
   const sourceCpuMs = (await donor.call('cpuMs')) - cpuBefore

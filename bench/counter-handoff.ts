@@ -31,9 +31,9 @@ const shareCount = peerCount * counterCount
  * The number of counters that the replacement peer adds to. If that creates no new shares, it has inherited the old
  * peer's writer ID.
  */
-const probeCount = 1_000
+const probeCounterCount = 1_000
 /** How long to wait for the peers' logs to drop their copies of the initial writes. */
-const settleMs = args.quick ? 500 : 5_000
+const logCleanupDelayMs = args.quick ? 500 : 5_000
 const timeoutMs = 60_000
 
 const units = {
@@ -51,9 +51,9 @@ async function measureRestart(counterHandoff: boolean, perSecond: number): Promi
   const names: string[] = []
   for (const peer of peers) names.push((await peer.call('join', names, counterHandoff)).name)
   await Promise.all(peers.map((peer) => peer.call('addToEach', counterCount)))
-  await untilAllHave(peers, 'shares', shareCount)
+  await waitForAllPeers(peers, 'shares', shareCount)
   if (perSecond > 0) for (const peer of peers) await peer.call('startTraffic', counterCount, perSecond)
-  await sleep(settleMs)
+  await sleep(logCleanupDelayMs)
 
   const departing = peers.pop() as Process
   const stopped = await departing.call('stop')
@@ -63,11 +63,11 @@ async function measureRestart(counterHandoff: boolean, perSecond: number): Promi
   peers.push(successor)
 
   await expectShares(successor, shareCount, 'after the join')
-  await successor.call('addToEach', probeCount)
-  await expectShares(successor, shareCount + (counterHandoff ? 0 : probeCount), 'after its first additions')
+  await successor.call('addToEach', probeCounterCount)
+  await expectShares(successor, shareCount + (counterHandoff ? 0 : probeCounterCount), 'after its first additions')
   let total = stopped.added
   for (const peer of peers) total += await peer.call('stopTraffic')
-  await untilAllHave(peers, 'total', total)
+  await waitForAllPeers(peers, 'total', total)
   await endAll(peers)
   return {
     'joined() time': joined.ms,
@@ -83,7 +83,7 @@ async function expectShares(successor: Process, expected: number, when: string):
   if (shares !== expected) throw new Error(`the successor must have ${expected} shares ${when}, got ${shares}`)
 }
 
-async function untilAllHave(peers: readonly Process[], what: 'shares' | 'total', expected: number): Promise<void> {
+async function waitForAllPeers(peers: readonly Process[], what: 'shares' | 'total', expected: number): Promise<void> {
   for (const peer of peers) {
     await until(`${what} of ${expected}`, async () => (await peer.call(what)) === expected, timeoutMs, 200)
   }

@@ -9,7 +9,7 @@
  */
 import type { CountersCommands } from './children/counters.js'
 import { endAll, spawnChild } from './lib/child.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
+import { withoutSetup, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { readArguments, report } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 import { sleep } from './lib/time.js'
@@ -23,7 +23,7 @@ const count = args.quick ? 2_000 : args.runsPart('writers') ? 20_000 : 100_000
 /** The number of additional writers. Tables grow by doubling, so the cost of one has to be averaged over several. */
 const extraWriters = args.quick ? 2 : 20
 /** How long to wait for the peers' logs to drop their copies of the latest writes. */
-const settleMs = 5_000
+const logCleanupDelayMs = 5_000
 
 /** Starts a process that adds 1 to each counter and then leaves the cluster. */
 async function runTemporaryWriter(seed: string): Promise<void> {
@@ -41,7 +41,7 @@ async function measure(): Promise<BytesPerCounter> {
   const seed = await holder.call('start', [])
   const before = await holder.call('usedBytes')
   const bytesPerCounter = async (): Promise<number> => {
-    await sleep(settleMs)
+    await sleep(logCleanupDelayMs)
     return ((await holder.call('usedBytes')) - before) / count
   }
   const read = async (expected: number): Promise<void> => {
@@ -73,7 +73,7 @@ async function measureRedis(): Promise<BytesPerCounter> {
 const rounds = args.repetitions ?? (args.runsPart('writers') ? 1 : 3)
 const columns = await runInterleaved(
   args,
-  { ours: freshEachRound(measure), redis: freshEachRound(measureRedis) },
+  { ours: withoutSetup(measure), redis: withoutSetup(measureRedis) },
   { rounds },
 )
 report(

@@ -32,13 +32,13 @@ const workloads = {
 
 const args = readArguments(Object.keys(workloads))
 const rounds = args.repetitions ?? 7
-const scaled = (count: number): number => (args.quick ? count / 20 : count)
+const scaleForQuickMode = (count: number): number => (args.quick ? count / 20 : count)
 
 function prepareWrites(write: WriteKind, usualCount: number): PrepareWorkload {
   return async (sender, receiver) => {
     await receiver.call('start', [await sender.call('start', [])])
     await receiver.call('receive', write)
-    return withWarmUp(scaled(usualCount), (count) => sender.call('send', write, count))
+    return withWarmUp(scaleForQuickMode(usualCount), (count) => sender.call('send', write, count))
   }
 }
 
@@ -46,7 +46,7 @@ function prepareWrites(write: WriteKind, usualCount: number): PrepareWorkload {
  * Measures an initial sync. There is no warm-up, because a real joining peer also runs this code for the first time.
  */
 async function prepareInitialSync(owner: Process, second: Process): ReturnType<PrepareWorkload> {
-  const [count, name] = [scaled(100_000), await owner.call('start', [])]
+  const [count, name] = [scaleForQuickMode(100_000), await owner.call('start', [])]
   await owner.call('fill', count)
   return async () => {
     await second.call('start', [name])
@@ -56,7 +56,7 @@ async function prepareInitialSync(owner: Process, second: Process): ReturnType<P
 }
 
 async function prepareKeyListing(owner: Process, reader: Process): ReturnType<PrepareWorkload> {
-  const [keys, name] = [scaled(100_000), await owner.call('start', [])]
+  const [keys, name] = [scaleForQuickMode(100_000), await owner.call('start', [])]
   await owner.call('fill', keys)
   await reader.call('start', [name])
   return withWarmUp(10 * keys, (count) => reader.call('list', name, keys, count / keys))
@@ -66,7 +66,7 @@ async function prepareCalls(worker: Process, caller: Process): ReturnType<Prepar
   await caller.call('start', [await worker.call('start', [])])
   await worker.call('serveEcho')
   await caller.call('findEcho')
-  return withWarmUp(scaled(100_000), (count) => caller.call('callEcho', count))
+  return withWarmUp(scaleForQuickMode(100_000), (count) => caller.call('callEcho', count))
 }
 
 /** Warms up the JIT with half of the workload, and returns a function that runs the full workload. */

@@ -9,15 +9,15 @@
  */
 import { measureOneFailure } from './lib/failure-clusters.js'
 import { startFirewall } from './lib/firewall.js'
-import { freshEachRound, runInterleaved } from './lib/interleave.js'
+import { withoutSetup, runInterleaved } from './lib/interleave.js'
 import { readArguments, report } from './lib/report.js'
 
 const args = readArguments(['deaf-8'])
 await startFirewall()
 
 const starters = {
-  ours: freshEachRound(() => measureOneFailure('ours', 8, 'deaf')),
-  serf: freshEachRound(() => measureOneFailure('serf', 8, 'deaf')),
+  ours: withoutSetup(() => measureOneFailure('ours', 8, 'deaf')),
+  serf: withoutSetup(() => measureOneFailure('serf', 8, 'deaf')),
 }
 const columns = await runInterleaved<'ms'>(args, starters, { rounds: args.repetitions ?? 3 })
 const name = 'a member receives nothing, until the last of 7 others has dropped it'

@@ -8,8 +8,8 @@
  * ```
  */
 import { ProcessCluster, type Member } from './lib/cluster.js'
-import { measureOneFailure, settleMs } from './lib/failure-clusters.js'
-import { freshEachRound, runInterleaved } from './lib/interleave.js'
+import { measureOneFailure, preFailureDelayMs } from './lib/failure-clusters.js'
+import { withoutSetup, runInterleaved } from './lib/interleave.js'
 import { readArguments, report, log, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
@@ -59,7 +59,7 @@ async function measureRecovery(count: number, times: number): Promise<RecoveryTi
   const cluster = await ProcessCluster.start('ours', count)
   const result: RecoveryTimes = { back: [], converged: [] }
   for (let i = 0; i < times; i++) {
-    await sleep(settleMs)
+    await sleep(preFailureDelayMs)
     const index = Math.floor(Math.random() * cluster.members.length)
     const own = (cluster.members[index] as Member).name
     await (cluster.members[index] as Member).child.call('set', 0, 'own', `before ${i}`)
@@ -105,7 +105,7 @@ for (const [part, count, signal, rounds] of [
 ] as const) {
   if (!args.runsPart(part)) continue
   const starters = (['ours', 'original', 'moleculerTcp', 'serf'] as const).map(
-    (side) => [side, freshEachRound(() => measureOneFailure(side, count, signal))] as const,
+    (side) => [side, withoutSetup(() => measureOneFailure(side, count, signal))] as const,
   )
   const columns = await runInterleaved<'ms'>(args, Object.fromEntries(starters), { rounds: args.repetitions ?? rounds })
   results.push({

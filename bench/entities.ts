@@ -20,7 +20,7 @@ import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 5
-const roundMs = args.quick ? 300 : 1_000
+const roundDurationMs = args.quick ? 300 : 1_000
 const inflight = 256
 /** Number of entities that the throughput runs call, round-robin. */
 const busyEntityCount = 1_000
@@ -118,7 +118,7 @@ async function waitForHosts({ caller, hosts }: Cluster): Promise<void> {
 const end = ({ caller, hosts }: Cluster): Promise<void> => endAll([caller, ...hosts].map(({ child }) => child))
 
 /** Rotates the items, so that each round starts with a different one. */
-function rotated<T>(items: readonly T[], round: number): T[] {
+function rotateItems<T>(items: readonly T[], round: number): T[] {
   const first = round % items.length
   return [...items.slice(first), ...items.slice(0, first)]
 }
@@ -137,9 +137,9 @@ async function readTotals({
 async function measureCalls(cluster: Cluster, round: number): Promise<void> {
   const { engine, caller } = cluster
   const rates = { request: 0, read: 0, change: 0 }
-  for (const callKind of rotated(['request', 'read', 'change'] as const, round)) {
+  for (const callKind of rotateItems(['request', 'read', 'change'] as const, round)) {
     const before = await readTotals(cluster)
-    const { perSecond, count } = await caller.child.call('flood', callKind, busyEntityCount, inflight, roundMs)
+    const { perSecond, count } = await caller.child.call('flood', callKind, busyEntityCount, inflight, roundDurationMs)
     const after = await readTotals(cluster)
     note(engine, callKind, (rates[callKind] = perSecond))
     note(engine, `${callKind} cpu`, ((after.cpuMs - before.cpuMs) * 1_000) / count)
@@ -198,11 +198,12 @@ for (const engine of engines) clusters.push(await startCluster(engine))
 for (const { caller } of clusters) await caller.child.call('create', placedEntityCount)
 // The first round is a warm-up.
 for (let round = 0; round <= repetitions; round++) {
-  for (const cluster of rotated(clusters, round)) await measureCalls(cluster, round)
+  for (const cluster of rotateItems(clusters, round)) await measureCalls(cluster, round)
   if (round === 0) results.clear()
 }
-for (let round = 1; round < maxHosts; round++) for (const each of rotated(clusters, round)) await measureJoin(each)
-for (let round = 0; round < repetitions; round++) for (const each of rotated(clusters, round)) await measureKill(each)
+for (let round = 1; round < maxHosts; round++) for (const each of rotateItems(clusters, round)) await measureJoin(each)
+for (let round = 0; round < repetitions; round++)
+  for (const each of rotateItems(clusters, round)) await measureKill(each)
 await Promise.all(clusters.map(end))
 for (const engine of engines) await measureIdle(engine)
 await server.end()

@@ -22,7 +22,7 @@ const args = readArguments(['one', 'four', 'sealed', 'unheard'])
 const rounds = args.repetitions ?? 11
 const count = args.quick ? 20_000 : 200_000
 /** Number of events for systems without backpressure. */
-const countWithoutBackpressure = 10_000
+const unthrottledEventCount = 10_000
 
 /**
  * `rate` is events per second at the slowest subscriber. `saying` and `hearing` are microseconds of CPU time per event
@@ -86,7 +86,7 @@ async function startPeers(kind: PeerKind, subscribers: number): Promise<PubSubGr
     60_000,
     100,
   )
-  const events = kind === 'original' ? countWithoutBackpressure : count
+  const events = kind === 'original' ? unthrottledEventCount : count
   return { all, say: () => all[0].call(kind === 'original' ? 'sayBuffered' : 'say', events), events }
 }
 
@@ -126,7 +126,7 @@ async function startMoleculer(subscribers: number, server?: Server): Promise<Pub
     100,
   )
   await sleep(3_000) // Let the subscriptions propagate.
-  return { all, say: () => all[0].call('say', countWithoutBackpressure), events: countWithoutBackpressure, server }
+  return { all, say: () => all[0].call('say', unthrottledEventCount), events: unthrottledEventCount, server }
 }
 
 const startersForAllSystems = (subscribers: number): Starters<Metric> => ({

@@ -14,7 +14,7 @@
  */
 import { ProcessCluster } from './lib/cluster.js'
 import { toFailureCluster, failureClusters } from './lib/failure-clusters.js'
-import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
+import { withoutSetup, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { interfaceBytes } from './lib/interface-bytes.js'
 import { enterNetworkNamespace } from './lib/network.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
@@ -29,10 +29,10 @@ const count = args.quick ? 8 : 32
  * How long to wait before measuring. V8 shrinks its heap in a process's first half minute, a one-time cost that takes
  * as much CPU time as everything else.
  */
-const settleMs = args.quick ? 3_000 : 40_000
+const warmUpDelayMs = args.quick ? 3_000 : 40_000
 const windowMs = args.quick ? 5_000 : 15_000
 /** With this heartbeat interval, this library detects a frozen process about as slowly as Serf does. */
-const slowHeartbeatMs = 1_500
+const slowHeartbeatIntervalMs = 1_500
 
 /**
  * Per-process traffic in kB/s, CPU usage in percent of a core, and private memory in MB. If a system needs a server,
@@ -40,7 +40,7 @@ const slowHeartbeatMs = 1_500
  */
 type Metric = 'wire' | 'cpu' | 'memory'
 
-async function measure(pids: readonly number[], waitMs = settleMs): Promise<Record<Metric, number[]>> {
+async function measure(pids: readonly number[], waitMs = warmUpDelayMs): Promise<Record<Metric, number[]>> {
   await sleep(waitMs)
   const startedAt = now()
   const before = pids.map(readProcessUsage)
@@ -62,18 +62,22 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
 async function measureSystem(system: keyof typeof failureClusters): Promise<RoundResults<Metric>> {
   const cluster = await failureClusters[system](count)
   // Serf doesn't use V8, so it only needs time to finish gossiping about the joins.
-  return measure(cluster.pids, system === 'serf' ? settleMs / 2 : settleMs).finally(() => cluster.end())
+  return measure(cluster.pids, system === 'serf' ? warmUpDelayMs / 2 : warmUpDelayMs).finally(() => cluster.end())
 }
 
 async function measureSlowHeartbeats(): Promise<MetricResult[]> {
-  const options = { heartbeatIntervalMS: slowHeartbeatMs, gossipIntervalMS: slowHeartbeatMs }
+  const options = { heartbeatIntervalMS: slowHeartbeatIntervalMs, gossipIntervalMS: slowHeartbeatIntervalMs }
   const cluster = toFailureCluster(await ProcessCluster.start('ours', count, options))
   const { cpu } = await measure(cluster.pids)
   const times: number[] = []
   for (let i = 0; i < 3; i++) times.push(await cluster.injectFailure(1, 'SIGSTOP'))
   await cluster.end()
   return [
-    { name: `CPU of each, with both intervals at ${slowHeartbeatMs} ms`, unit: '% of a core', ours: summarize(cpu) },
+    {
+      name: `CPU of each, with both intervals at ${slowHeartbeatIntervalMs} ms`,
+      unit: '% of a core',
+      ours: summarize(cpu),
+    },
     { name: 'with these, SIGSTOP until the last has peer:stop', unit: 'ms', ours: summarize(times) },
   ]
 }
@@ -91,7 +95,7 @@ async function measureLongIdle(minutes: number): Promise<MetricResult> {
 const results: MetricResult[] = []
 if (args.runsPart('defaults')) {
   const starters = (Object.keys(failureClusters) as (keyof typeof failureClusters)[]).map(
-    (system) => [system, freshEachRound(() => measureSystem(system))] as const,
+    (system) => [system, withoutSetup(() => measureSystem(system))] as const,
   )
   const columns = await runInterleaved<Metric>(args, Object.fromEntries(starters), { rounds: 1 })
   results.push(

@@ -38,13 +38,13 @@ function diskUsageMB(path: string): number {
 }
 
 /** Returns how long a new process takes to import a package, in milliseconds. */
-function importMs(name: string, from: string): number {
+function measureImportMs(name: string, from: string): number {
   const script = `const begun = performance.now(); await import('${name}'); console.log(performance.now() - begun)`
   return Number(run(process.execPath, ['--input-type=module', '--eval', script], from))
 }
 
 /** Returns how long a Node.js process takes from start to exit, in milliseconds. */
-function processRunMs(...argv: readonly string[]): number {
+function measureProcessRunMs(...argv: readonly string[]): number {
   const startedAt = performance.now()
   run(process.execPath, argv)
   return performance.now() - startedAt
@@ -54,10 +54,10 @@ try {
   install()
   const times = { ours: [] as number[], ws: [] as number[], help: [] as number[], node: [] as number[] }
   for (let i = 0; i < repetitions; i++) {
-    times.ours.push(importMs('telepathine', dir))
-    if (args.includesSystem('ws')) times.ws.push(importMs('ws', rivals))
-    times.help.push(processRunMs('node_modules/telepathine/dist/lib/cli/main.js', '--help'))
-    times.node.push(processRunMs('--eval', '0'))
+    times.ours.push(measureImportMs('telepathine', dir))
+    if (args.includesSystem('ws')) times.ws.push(measureImportMs('ws', rivals))
+    times.help.push(measureProcessRunMs('node_modules/telepathine/dist/lib/cli/main.js', '--help'))
+    times.node.push(measureProcessRunMs('--eval', '0'))
   }
   report(
     'install',

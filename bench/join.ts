@@ -9,7 +9,7 @@
  */
 import type { KeysCommands } from './children/keys.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { freshEachRound, runInterleaved } from './lib/interleave.js'
+import { withoutSetup, runInterleaved } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
@@ -51,11 +51,11 @@ for (const part of ['silent', 'listening']) {
   const columns = await runInterleaved<keyof Elapsed>(
     args,
     {
-      ours: freshEachRound(() => measurePeerSync('ours', listening)),
-      redis: freshEachRound(measureRedisRead),
+      ours: withoutSetup(() => measurePeerSync('ours', listening)),
+      redis: withoutSetup(measureRedisRead),
       // The original library (telepathine 0.3.3) has no `joined()`, so only a listener can show that the keys have
       // arrived.
-      ...(listening && { original: freshEachRound(() => measurePeerSync('original', listening)) }),
+      ...(listening && { original: withoutSetup(() => measurePeerSync('original', listening)) }),
     },
     { rounds },
   )

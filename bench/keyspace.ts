@@ -9,7 +9,7 @@
 import type { KeysCommands } from './children/keys.js'
 import type { PeerMemoryCommands } from './children/peer-memory.js'
 import { spawnChild } from './lib/child.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
+import { withoutSetup, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
@@ -50,9 +50,9 @@ if (args.runsPart('keys')) {
   const columns = await runInterleaved(
     args,
     {
-      ours: freshEachRound(() => fill('ours')),
-      original: freshEachRound(() => fill('original')),
-      redis: freshEachRound(() => fill('redis')),
+      ours: withoutSetup(() => fill('ours')),
+      original: withoutSetup(() => fill('original')),
+      redis: withoutSetup(() => fill('redis')),
     },
     { rounds },
   )
@@ -71,9 +71,9 @@ if (args.runsPart('peers')) {
   const columns = await runInterleaved(
     args,
     {
-      ours: freshEachRound(() => measurePeerMemory('ours')),
-      original: freshEachRound(() => measurePeerMemory('original')),
-      moleculerTcp: freshEachRound(() => measurePeerMemory('moleculerTcp')),
+      ours: withoutSetup(() => measurePeerMemory('ours')),
+      original: withoutSetup(() => measurePeerMemory('original')),
+      moleculerTcp: withoutSetup(() => measurePeerMemory('moleculerTcp')),
     },
     { rounds },
   )

@@ -9,7 +9,7 @@
  */
 import type { NarrowCommands } from './children/narrow.js'
 import type { Child } from './lib/child.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
+import { withoutSetup, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { runOverThrottledLink } from './lib/linked-pair.js'
 import { hosts, startNetwork, type ThrottledLink } from './lib/throttled-link.js'
 import { readArguments, report } from './lib/report.js'
@@ -47,8 +47,8 @@ const stream: Transfer = async (sender, receiver) => {
 }
 
 const starters = {
-  ours: freshEachRound(() => runOverThrottledLink('narrow', catchUp)),
-  tcp: freshEachRound(() => runOverThrottledLink('narrow', stream)),
+  ours: withoutSetup(() => runOverThrottledLink('narrow', catchUp)),
+  tcp: withoutSetup(() => runOverThrottledLink('narrow', stream)),
 }
 // Always include the raw TCP stream, because it needs no installation and this library's time means little without that
 // baseline.

@@ -17,9 +17,9 @@ import { now, sleep } from './lib/time.js'
 
 const args = readArguments(['locks', 'handover', 'schedule'])
 const groupSize = 4
-const roundMs = 1_000
-const scheduleMs = args.quick ? 6_000 : 30_000
-const killEveryMs = 3_000
+const roundDurationMs = 1_000
+const durationMs = args.quick ? 6_000 : 30_000
+const killIntervalMs = 3_000
 
 type Process = Child<OnceCommands>
 interface ProcessGroup {
@@ -59,7 +59,7 @@ function onRedis<Metric extends string>(measure: Measure<Metric>, fsync: Fsync =
 
 async function measureLockThroughput({ members }: ProcessGroup): Promise<RoundResults<'rate'>> {
   const startedAt = now()
-  const counts = await Promise.all(members.map((child) => child.call('rounds', roundMs)))
+  const counts = await Promise.all(members.map((child) => child.call('rounds', roundDurationMs)))
   return { rate: counts.reduce((sum, count) => sum + count, 0) / ((now() - startedAt) / 1_000) }
 }
 
@@ -80,8 +80,8 @@ async function measureLockHandoff({ members, addProcess }: ProcessGroup): Promis
 async function runSchedule({ members, addProcess }: ProcessGroup): Promise<RoundResults<'missing' | 'twice' | 'late'>> {
   const ticks: ScheduledRun[] = []
   await Promise.all(members.map((child) => child.call('schedule')))
-  for (let ms = 0; ms < scheduleMs; ms += killEveryMs) {
-    await sleep(killEveryMs)
+  for (let ms = 0; ms < durationMs; ms += killIntervalMs) {
+    await sleep(killIntervalMs)
     const victim = members.shift()!
     ticks.push(...(await victim.call('ticks')))
     victim.signal('SIGKILL')
@@ -114,7 +114,7 @@ if (args.runsPart('handover')) {
 }
 if (args.runsPart('schedule')) {
   const columns = await runInterleaved(args, { ours: ours(runSchedule), bullmq: onRedis(runSchedule) }, { rounds: 1 })
-  const note = `for ${scheduleMs / 1_000} s, while a process was killed and replaced every ${killEveryMs / 1_000} s`
+  const note = `for ${durationMs / 1_000} s, while a process was killed and replaced every ${killIntervalMs / 1_000} s`
   results.push(
     { name: 'a schedule of every second: times without a job', unit: 'count', ...columns('missing'), note },
     { name: 'times with two jobs', unit: 'count', ...columns('twice') },

@@ -17,7 +17,7 @@ import type { PersistenceCommands } from './children/persistence.js'
 import { childFlags } from './lib/arguments.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { directoryBytes, createTempDir } from './lib/directories.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
+import { withoutSetup, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { compactAppendOnlyFile, waitForRedisLoad } from './lib/redis.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
 import { startRedis, type Server } from './lib/servers.js'
@@ -37,9 +37,9 @@ const parts = {
   cpu: measureCpu,
 }
 const args = readArguments(Object.keys(parts))
-const scaled = (count: number): number => (args.quick ? count / 20 : count)
+const scaleForQuickMode = (count: number): number => (args.quick ? count / 20 : count)
 const rounds = (usual: number): { rounds: number } => ({ rounds: args.repetitions ?? usual })
-const [smallKeyCount, largeKeyCount] = [scaled(100_000), scaled(1_000_000)]
+const [smallKeyCount, largeKeyCount] = [scaleForQuickMode(100_000), scaleForQuickMode(1_000_000)]
 const directory = createTempDir()
 
 const spawn = (execArgv: string[] = []): Promise<Process> => spawnChild('persistence', { execArgv })
@@ -47,7 +47,7 @@ const spawnRedis = (): Promise<Server> => startRedis({ fsync: 'everysec', direct
 const fill = (keys: number): WriteRange => ({ first: 0, count: keys, keys })
 
 async function measureThroughput(): Promise<MetricResult[]> {
-  const count = scaled(300_000)
+  const count = scaleForQuickMode(300_000)
   const [warmUp, writes] = withWarmUp(count, 'new keys')
 
   async function ours(): Promise<RoundResults<'rate' | 'cpuUs'>> {
@@ -72,7 +72,7 @@ async function measureThroughput(): Promise<MetricResult[]> {
     return { rate: (count * 1_000) / ms, cpuUs: (cpuMs * 1_000) / count }
   }
 
-  const columns = await runInterleaved(args, { ours: freshEachRound(ours), redisAof: freshEachRound(redis) }, rounds(5))
+  const columns = await runInterleaved(args, { ours: withoutSetup(ours), redisAof: withoutSetup(redis) }, rounds(5))
   return [
     {
       name: 'write throughput',
@@ -109,7 +109,7 @@ async function measureRestart(): Promise<MetricResult[]> {
     return { logMs, bytes: directoryBytes(directory) / smallKeyCount, compactedMs }
   }
 
-  const columns = await runInterleaved(args, { ours: freshEachRound(ours), redisAof: freshEachRound(redis) }, rounds(5))
+  const columns = await runInterleaved(args, { ours: withoutSetup(ours), redisAof: withoutSetup(redis) }, rounds(5))
   return [
     {
       name: `restart after a kill, ${formatNumber(smallKeyCount)} keys`,
@@ -156,7 +156,7 @@ async function measureGrowth(): Promise<MetricResult[]> {
     )
   }
 
-  const columns = await runInterleaved(args, { ours: freshEachRound(ours) }, rounds(3))
+  const columns = await runInterleaved(args, { ours: withoutSetup(ours) }, rounds(3))
   return metrics.flatMap((name) => [
     { name: `${name} per key, ${formatNumber(largeKeyCount)} keys`, unit: units[name], ...columns(name) },
     { name: `${name} per key, relative to ${formatNumber(smallKeyCount)}`, unit: 'times', ...columns(`${name} ratio`) },
@@ -204,16 +204,16 @@ async function measureStalls(): Promise<MetricResult[]> {
     return { 'writing without the option': without, writing, compacting, loading }
   }
 
-  const columns = await runInterleaved(args, { ours: freshEachRound(ours) }, rounds(3))
+  const columns = await runInterleaved(args, { ours: withoutSetup(ours) }, rounds(3))
   return phases.map((phase) => ({ name: `longest event-loop block, ${phase}`, unit: 'ms', ...columns(phase) }))
 }
 
 async function measureCpu(): Promise<MetricResult[]> {
   const workloads: Record<string, Workload> = {
-    'distinct keys': { target: 'new keys', count: scaled(200_000) },
-    'distinct keys, two peers': { target: 'new keys', count: scaled(200_000), hasReplica: true },
-    'hot key': { target: 'one key', count: scaled(500_000) },
-    'hot key, 100 writes/s': { target: 'one key', count: scaled(400), delayMs: 10 },
+    'distinct keys': { target: 'new keys', count: scaleForQuickMode(200_000) },
+    'distinct keys, two peers': { target: 'new keys', count: scaleForQuickMode(200_000), hasReplica: true },
+    'hot key': { target: 'one key', count: scaleForQuickMode(500_000) },
+    'hot key, 100 writes/s': { target: 'one key', count: scaleForQuickMode(400), delayMs: 10 },
   }
   const results: MetricResult[] = []
   for (const [name, workload] of Object.entries(workloads)) {
@@ -260,7 +260,7 @@ async function cpuUsPerWrite(workload: Workload, persistShared: string | false):
 }
 
 function withWarmUp(count: number, target: Workload['target']): [warmUp: WriteRange, measured: WriteRange] {
-  const first = scaled(50_000)
+  const first = scaleForQuickMode(50_000)
   const keys = target === 'one key' ? 1 : first + count
   return [
     { first: 0, count: first, keys },

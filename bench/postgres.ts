@@ -18,8 +18,8 @@ const repetitions = args.repetitions ?? 5
 const inflight = 128
 const batchSize = 500
 /** The target duration of a round. Each system's job count is derived from its throughput in the previous round. */
-const roundMs = args.quick ? 300 : 1_500
-const idleMs = args.quick ? 2_000 : 10_000
+const roundDurationMs = args.quick ? 300 : 1_500
+const idleDurationMs = args.quick ? 2_000 : 10_000
 /**
  * How long to wait before measuring an idle worker, because node-postgres pools close connections after ten idle
  * seconds.
@@ -89,7 +89,7 @@ async function measureRate(
   await (mode === 'single' ? producer.call('store', count, inflight) : producer.call('storeBatches', count, batchSize))
   await until(`${name} has done all`, async () => (await worker.call('done')) >= before + count, 120_000)
   const perMs = count / ((await worker.call('last')).at - startedAt)
-  jobs[mode] = Math.max(batchSize, Math.round(perMs * roundMs))
+  jobs[mode] = Math.max(batchSize, Math.round(perMs * roundDurationMs))
   note(name, mode, perMs * 1_000)
   // Wait for the outcomes of the last jobs to be stored.
   await sleep(200)
@@ -120,7 +120,7 @@ async function measureIdle({ name, url, producer, worker }: SystemUnderTest): Pr
   await producer.end()
   await sleep(cooldownMs)
   const [before, startedAt] = [await countStatements(url), now()]
-  await sleep(idleMs)
+  await sleep(idleDurationMs)
   note(name, 'idle', (((await countStatements(url)) - before) * 1_000) / (now() - startedAt))
   note(name, 'connections', await countConnections(url))
   await worker.end()
@@ -186,12 +186,12 @@ await endAll(systems.flatMap(({ producer, worker }) => [producer, worker]))
 const recovering = args.runsPart('recovery') ? names : []
 const kills = []
 for (const name of recovering) if (name !== 'ours') kills.push(await prepareRecovery(name))
-const alternativesRecovered = Promise.all(kills.map((kill) => kill()))
+const alternativeRecoveries = Promise.all(kills.map((kill) => kill()))
 if (recovering.includes('ours')) {
   for (let i = 0; i < repetitions; i++) await (await prepareRecovery('ours'))()
   for (let i = 0; i < (args.quick ? 1 : 3); i++) await measureLock()
 }
-await alternativesRecovered
+await alternativeRecoveries
 await server.end()
 
 function getMetricStats(quantity: Metric): Pick<MetricResult, 'ours' | 'rivals'> {

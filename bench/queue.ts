@@ -19,7 +19,7 @@ import { readProcessUsage } from './lib/usage.js'
 
 const args = readArguments(['folder', 'jetstream'])
 const rounds = args.repetitions ?? 7
-const awaitedMs = args.quick ? 300 : 1_000
+const awaitedJobsDurationMs = args.quick ? 300 : 1_000
 const jobs = args.quick ? 1_000 : 8_000
 const inflight = 64
 
@@ -29,7 +29,7 @@ type Metric = 'awaited' | 'cpu' | 'unawaited'
 async function measure(client: Process, worker: Process): Promise<RoundResults<Metric>> {
   const cpuMs = (): number => readProcessUsage(client.pid).cpuMs + readProcessUsage(worker.pid).cpuMs
   const [cpuBefore, doneBefore] = [cpuMs(), await worker.call('done')]
-  const { perSecond, failures } = await client.call('awaited', inflight, awaitedMs)
+  const { perSecond, failures } = await client.call('awaited', inflight, awaitedJobsDurationMs)
   if (Object.keys(failures).length > 0) throw new Error(`jobs failed: ${JSON.stringify(failures)}`)
   const cpu = ((cpuMs() - cpuBefore) * 1_000) / ((await worker.call('done')) - doneBefore)
   await sleep(200)

@@ -10,14 +10,14 @@
 import { Agent, get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { SessionsCommands } from './children/sessions.js'
-import { flood } from './lib/load-generator.js'
+import { callAtMaxRate } from './lib/load-generator.js'
 import { spawnChild } from './lib/child.js'
 import { runInterleaved, type Contender } from './lib/interleave.js'
 import { startPostgres } from './lib/postgres-server.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
 
 const args = readArguments(['one', 'many'])
-const roundMs = args.quick ? 200 : 600
+const roundDurationMs = args.quick ? 200 : 600
 const visitorCount = 200
 /** Number of warm-up reads and writes per visitor, so that V8 has optimized Express equally for all systems. */
 const warmUpRequests = args.quick ? 1 : 4
@@ -56,7 +56,7 @@ async function startContender(
     await visit(port, route, visitor).finally(() => waiting.push(visitor))
   }
   const rate = async (route: Route): Promise<number> => {
-    const { perSecond, failures } = await flood(() => visitNext(route), inflight, roundMs)
+    const { perSecond, failures } = await callAtMaxRate(() => visitNext(route), inflight, roundDurationMs)
     const [failure] = Object.keys(failures)
     if (failure !== undefined) throw new Error(`requests failed: ${failure}`)
     return perSecond

@@ -17,7 +17,7 @@ import { sleep, until } from './lib/time.js'
 const args = readArguments(['flood', 'delay', 'death', 'stall'])
 const packets = args.quick ? 5_000 : 30_000
 const latencyPacketCount = args.quick ? 50 : 200
-const stallMs = 2_000
+const stallDurationMs = 2_000
 
 type Process = Child<SocketIOCommands>
 interface Deployment {
@@ -94,8 +94,8 @@ async function measureLatency({ clients, servers }: Deployment): Promise<RoundRe
 /** Freezes one server while another broadcasts, and counts the packets that its client misses. */
 async function measureStall({ clients, servers }: Deployment): Promise<RoundResults<'missed'>> {
   servers[2]!.signal('SIGSTOP')
-  const done = servers[0]!.call('tick', stallMs / 5)
-  await sleep(stallMs)
+  const done = servers[0]!.call('tick', stallDurationMs / 5)
+  await sleep(stallDurationMs)
   servers[2]!.signal('SIGCONT')
   await done
   await sleep(1_000)
@@ -148,7 +148,7 @@ if (args.runsPart('death')) {
   )
 }
 if (args.runsPart('stall')) {
-  const name = `packets missed or out of order, when a server stood still for ${stallMs / 1_000} s`
+  const name = `packets missed or out of order, when a server stood still for ${stallDurationMs / 1_000} s`
   results.push({ name, unit: 'count', ...(await compare(measureStall, 1))('missed') })
 }
 report('socketio', results, args)

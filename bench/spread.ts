@@ -7,7 +7,7 @@
  * node --import tsx bench/spread.ts [--rivals] [new-8 new-32 new-60 warm-8 warm-32 apart-8]
  * ```
  */
-import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
+import { withoutSetup, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { readArguments, report, type MetricResult } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import {
@@ -87,10 +87,10 @@ for (const size of [8, 32, 60].filter((each) => args.runsPart(`new-${each}`))) {
   const columns = await runInterleaved(
     args,
     {
-      ours: freshEachRound(() => createPeerCluster('ours', size).then(measureNewCluster)),
-      original: freshEachRound(() => createPeerCluster('original', size).then(measureNewCluster)),
-      moleculerTcp: freshEachRound(() => createMoleculerCluster(size).then(measureNewCluster)),
-      serf: freshEachRound(() => createSerfCluster(size, 'first').then(measureNewCluster)),
+      ours: withoutSetup(() => createPeerCluster('ours', size).then(measureNewCluster)),
+      original: withoutSetup(() => createPeerCluster('original', size).then(measureNewCluster)),
+      moleculerTcp: withoutSetup(() => createMoleculerCluster(size).then(measureNewCluster)),
+      serf: withoutSetup(() => createSerfCluster(size, 'first').then(measureNewCluster)),
     },
     { rounds: args.repetitions ?? 3 },
   )

@@ -19,7 +19,7 @@ import { type MetricResult, readArguments, report } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 
 const args = readArguments(['postgres', 'keyv', 'folder', 'counts'])
-const roundMs = args.quick ? 200 : 500
+const roundDurationMs = args.quick ? 200 : 500
 
 const metrics = {
   reads: ['reads, 64 at a time', 'reads', 64],
@@ -43,7 +43,7 @@ async function startContender(...openArgs: Parameters<StoresCommands['open']>): 
     const values: RoundResults<Metric> = {}
     for (const name of names) {
       const [, operation, inflight] = metrics[name]
-      const rate = await child.call('rate', operation, inflight, roundMs)
+      const rate = await child.call('rate', operation, inflight, roundDurationMs)
       if (rate !== undefined) values[name] = rate
     }
     return values

@@ -60,7 +60,7 @@ const bundle = await rolldown({
  * Matches the modules that both a queue's worker thread and a peer use. They get their own chunk, because otherwise the
  * thread would load the whole peer chunk to use one of them.
  */
-const queueThreadModules = new RegExp(
+const queueThreadModulePattern = new RegExp(
   String.raw`[\\/](${[
     'common/(errors|debug|thrown|async/(retry|timers|wait)|pure/bounded|time/clock)',
     'lib/common/(arguments|disk/(stored|durable-file))',
@@ -84,7 +84,7 @@ const { output } = await bundle.write({
   polyfillRequire: false,
   codeSplitting: {
     groups: [
-      { name: 'basics', test: queueThreadModules, priority: 3 },
+      { name: 'basics', test: queueThreadModulePattern, priority: 3 },
       { name: 'peer', test: /[\\/]lib[\\/]index\.ts$/, priority: 2 },
       { name: 'work', test: /[\\/]lib[\\/]work[\\/]index\.ts$/, priority: 1 },
     ],

@@ -25,7 +25,7 @@ import { Delivery } from './peer/events/delivery.js'
 import { EarlyEvents } from './peer/events/early-events.js'
 import type { Announcer } from './peer/events/emitter.js'
 import { type ExitLoss, unregisterExitHook, registerExitHook } from './peer/events/exit-hook.js'
-import { Streams } from './peer/events/stream.js'
+import { EventStreams } from './peer/events/stream.js'
 import { Counters } from './peer/health/counters.js'
 import { warnIfClusterIsOpen } from './peer/health/open-cluster.js'
 import { Problems } from './peer/health/problems.js'
@@ -69,7 +69,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   readonly earlyEvents: EarlyEvents
   readonly rejections: Rejections
   readonly counters: Counters
-  readonly streams = new Streams((method, isWaiting) => this.lifecycle.warnIfNeverStarted(method, isWaiting))
+  readonly streams = new EventStreams((method, isWaiting) => this.lifecycle.warnIfNeverStarted(method, isWaiting))
   readonly announcer: Announcer
   readonly reporter: Reporter
   readonly seedRejections: SeedRejections
@@ -79,7 +79,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   #http: HTTPService | undefined
   #unsubscribeReports: (() => void) | undefined
   /** Whether the peer has started successfully and hasn't closed since. */
-  #hasRun = false
+  #isIncarnationActive = false
   #name: string
   readonly #coalescer: TimerCoalescer
   #port: number
@@ -227,7 +227,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
   }
 
   run(): void {
-    this.#hasRun = true
+    this.#isIncarnationActive = true
     this.reporter.started()
     this.timers.start()
     this.peerPort.started()
@@ -242,7 +242,7 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
     this.peerPort.startCancelled()
     const hasEvents = this.earlyEvents.names.some((name) => !gossip.lastWrites.isLayerKey(name))
     // If the previous incarnation is still shutting down, that shutdown delivers the writes or reports them as lost.
-    const hasWrites = !this.#hasRun && gossip.view.hasUnsharedWrites
+    const hasWrites = !this.#isIncarnationActive && gossip.view.hasUnsharedWrites
     // Warn now, because at the end of shutdown `process.exit()` could run before Node.js prints the warning.
     if ((hasEvents || hasWrites) && host.mayFindPeers(this.#name)) reportCancelledStart(this.#name, this.reporter)
   }
@@ -275,9 +275,9 @@ export class PeerComponents implements LifecycleSteps, SharedDataDeps {
     await this.#http?.close()
     const { areAllSaved } = this.gossip.lastWrites
     const unconfirmed = await this.host.stop(shutdown?.timeoutMs ?? 0, this.#name, () => {
-      if (this.#hasRun) reportUnreplicatedWrites(this.#name, this.reporter)
+      if (this.#isIncarnationActive) reportUnreplicatedWrites(this.#name, this.reporter)
     })
-    this.#hasRun = false
+    this.#isIncarnationActive = false
     if (this.persistence) await this.persistence.close()
     shutdown?.reportUnconfirmed(this.#name, unconfirmed, this.reporter, areAllSaved)
     this.peerPort.stopped()

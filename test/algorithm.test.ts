@@ -9,7 +9,7 @@ import { decodeHello, encodeHello } from '../lib/net/tcp/hello.js'
 import { HybridLogicalClock, stampBytes } from '../lib/peer/hybrid-logical-clock.js'
 import { decodeValue, encodeValue } from '../lib/common/codec/values.js'
 import { writeAttemptFields, createCallMessage } from '../lib/work/wire/call-message.js'
-import { createFrameHead, toWireIncarnation, MessageKind, createReplyMessage } from '../lib/work/wire/frame.js'
+import { createFrameHeader, toWireIncarnation, MessageKind, createReplyMessage } from '../lib/work/wire/frame.js'
 import { runExchange } from './fixtures/exchange.js'
 import { readPage } from './fixtures/markdown.js'
 
@@ -137,11 +137,11 @@ t.test('the call and response in ALGORITHM.md match their actual encoding', asyn
   const [a, b] = [toWireIncarnation(began), toWireIncarnation(began + 1)]
   const call = createCallMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
   writeAttemptFields(call, 7, 1, 30_000)
-  t.equal(shown[6], Buffer.concat([createFrameHead(b, a), call]).toString('hex'))
+  t.equal(shown[6], Buffer.concat([createFrameHeader(b, a), call]).toString('hex'))
   const output = Uint8Array.from(encodeValue(2, 1_000))
-  const reply = createReplyMessage(MessageKind.result, 7, { stamp: 1, inflight: 0 }, 0, output.length)
+  const reply = createReplyMessage(MessageKind.result, 7, { sequence: 1, inflight: 0 }, 0, output.length)
   reply.set(output, reply.length - output.length)
-  t.equal(shown[7], Buffer.concat([createFrameHead(a, b), reply]).toString('hex'))
+  t.equal(shown[7], Buffer.concat([createFrameHeader(a, b), reply]).toString('hex'))
   t.equal(shown.length, 8, 'there are no other hex blocks')
 })
 

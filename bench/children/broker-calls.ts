@@ -1,5 +1,5 @@
 /** Makes or serves calls through a broker, either as NATS requests or as BullMQ jobs whose result the caller awaits. */
-import { flood, type MakeCall, type LoadResult } from '../lib/load-generator.js'
+import { callAtMaxRate, type MakeCall, type LoadResult } from '../lib/load-generator.js'
 import { connectNats } from '../lib/nats.js'
 import { payload } from '../lib/payload.js'
 import { requireAlternative } from '../lib/alternatives.js'
@@ -56,7 +56,7 @@ const commands = {
     }
   },
 
-  flood: (inflight: number, ms: number): Promise<LoadResult> => flood(call, inflight, ms),
+  flood: (inflight: number, ms: number): Promise<LoadResult> => callAtMaxRate(call, inflight, ms),
 }
 
 /** Commands for the parent process. */

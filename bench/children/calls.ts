@@ -4,7 +4,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, type CallOptions } from '../../lib/work/index.js'
-import { flood, quantile, steady, type LoadResult } from '../lib/load-generator.js'
+import { callAtMaxRate, quantile, callAtFixedRate, type LoadResult } from '../lib/load-generator.js'
 import { payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { now, sleep } from '../lib/time.js'
@@ -48,10 +48,10 @@ const commands = {
   },
 
   flood: (inflight: number, ms: number): Promise<LoadResult> =>
-    flood((n) => work.request('echo', payload(n)), inflight, ms),
+    callAtMaxRate((n) => work.request('echo', payload(n)), inflight, ms),
 
   steady: (perSecond: number, seconds: number, options: CallOptions): Promise<LoadResult> =>
-    steady((n) => work.request('echo', payload(n), options), perSecond, seconds),
+    callAtFixedRate((n) => work.request('echo', payload(n), options), perSecond, seconds),
 
   /** Measures the round-trip time of a payload of size `bytes`, and the latency of small calls made in the meantime. */
   async large(bytes: number, perSecond: number): Promise<{ ms: number; p99: number; max: number; isSame: boolean }> {

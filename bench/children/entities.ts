@@ -7,7 +7,7 @@ import { getPeerPort } from '../../lib/peer/port.js'
 import type { EngineValues } from '../../lib/queue/engine.js'
 import { getDispatcherInternals } from '../../lib/work/dispatcher.js'
 import { type CallError, Dispatcher, openQueue } from '../../lib/work/index.js'
-import { flood } from '../lib/load-generator.js'
+import { callAtMaxRate } from '../lib/load-generator.js'
 import { payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
@@ -93,7 +93,7 @@ const commands = {
     ms: number,
   ): Promise<{ perSecond: number; count: number }> {
     let count = 0
-    const { perSecond, failures } = await flood((n) => (count++, callers[kind](n, keys)), inflight, ms)
+    const { perSecond, failures } = await callAtMaxRate((n) => (count++, callers[kind](n, keys)), inflight, ms)
     if (Object.keys(failures).length > 0) throw new Error(`calls have failed: ${JSON.stringify(failures)}`)
     return { perSecond, count }
   },

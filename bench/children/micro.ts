@@ -1,6 +1,6 @@
 /** Microbenchmarks for individual components of this library. */
 import { hash, randomBytes } from 'node:crypto'
-import { repeatAfterMs } from '../../lib/gossip/replication/broadcast.js'
+import { secondCopyDelayMs } from '../../lib/gossip/replication/broadcast.js'
 import { Reader, Writer } from '../../lib/gossip/wire/bytes.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { readEntries, writeEntries } from '../../lib/gossip/wire/digest.js'
@@ -14,12 +14,12 @@ import { Member } from '../../lib/gossip/membership/member.js'
 import { MerkleTree } from '../../lib/gossip/signing/merkle.js'
 import { clusterTag, Message, readHeader, writeHeader } from '../../lib/gossip/wire/message.js'
 import { hashBytes } from '../../lib/gossip/signing/signature-provider.js'
-import { PhiAccrualDetector } from '../../lib/gossip/membership/phi.js'
+import { BasePhiDetector } from '../../lib/gossip/membership/phi.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import { Ring } from '../../lib/gossip/membership/ring.js'
 import { encodeChunks, FrameDecoder } from '../../lib/net/tcp/frame.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
-import { Seal } from '../../lib/net/auth/seal.js'
+import { DatagramCipher } from '../../lib/net/auth/seal.js'
 import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
 import type { MicrobenchmarkName } from '../lib/parts.js'
 import { keyName, payload } from '../lib/payload.js'
@@ -31,7 +31,7 @@ import { serve } from '../lib/serve.js'
  */
 type Operation = (n: number) => unknown
 
-const ignoreChanges: KeyLogListener = {
+const noopLogListener: KeyLogListener = {
   changed() {},
   removed() {},
   expired() {},
@@ -45,7 +45,7 @@ const ignoreChanges: KeyLogListener = {
 const peerName = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
 const createMember = (n: number): Member => new Member(getIdentity(peerName(n), 1_700_000_000_000 + n))
 const createMembers = (count: number): Member[] => Array.from({ length: count }, (_, n) => createMember(n))
-const createLog = (): LocalKeyLog => new LocalKeyLog(peerName(0), defaultConfig, new Expiry(), ignoreChanges)
+const createLog = (): LocalKeyLog => new LocalKeyLog(peerName(0), defaultConfig, new Expiry(), noopLogListener)
 const value = Uint8Array.from(encodeValue(payload(7), 1_000))
 
 /** Returns a copy of the bytes that `write` produces. */
@@ -133,7 +133,7 @@ const parts: Record<MicrobenchmarkName, () => Operation> = {
     }
   },
   phi: () => {
-    const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
+    const detector = new BasePhiDetector({ firstIntervalMs: 500 })
     return (n) => {
       detector.heartbeat(n * 500 + (n % 7))
       return detector.phi(n * 500 + 400)
@@ -155,7 +155,7 @@ const parts: Record<MicrobenchmarkName, () => Operation> = {
       origin.set('key', value, undefined, cluster.now)
       origin.tick(cluster.now)
       let messages = cluster.deliver()
-      cluster.now += repeatAfterMs
+      cluster.now += secondCopyDelayMs
       origin.tick(cluster.now)
       messages += cluster.deliver()
       if (messages < 2 * 31) throw new Error(`${messages} messages: not every peer received both copies`)
@@ -174,7 +174,7 @@ const parts: Record<MicrobenchmarkName, () => Operation> = {
   },
   'keys: set and expire': () => {
     const expiry = new Expiry()
-    const owner = new LocalKeyLog(peerName(0), defaultConfig, expiry, ignoreChanges)
+    const owner = new LocalKeyLog(peerName(0), defaultConfig, expiry, noopLogListener)
     return (n) => {
       owner.write(Kind.set, keyName(n % 10_000), value, n + 500, n)
       expiry.run(n)
@@ -190,13 +190,13 @@ const parts: Record<MicrobenchmarkName, () => Operation> = {
     return () => new MerkleTree(leaves, hasher).root
   },
   'seal: close': () => {
-    const seal = new Seal(new Keyring(['a key for benchmarks only'], 'bench'))
+    const seal = new DatagramCipher(new Keyring(['a key for benchmarks only'], 'bench'))
     const message = [randomBytes(60), randomBytes(940)]
     return () => seal.seal(message)
   },
   'seal: close and open': () => {
     const ring = new Keyring(['a key for benchmarks only'], 'bench')
-    const [ours, theirs] = [new Seal(ring), new Seal(ring)]
+    const [ours, theirs] = [new DatagramCipher(ring), new DatagramCipher(ring)]
     const message = [randomBytes(60), randomBytes(940)]
     return () => {
       const opened = ours.open(theirs.seal(message))

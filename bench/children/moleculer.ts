@@ -1,9 +1,9 @@
 /** Runs several Moleculer nodes in one process, to measure calls, events, joining and failure detection. */
-import { flood, type LoadResult } from '../lib/load-generator.js'
+import { callAtMaxRate, type LoadResult } from '../lib/load-generator.js'
 import { payloadNumber, payload } from '../lib/payload.js'
 import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
-import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
+import { cpuMs, now, sendThenSleep } from '../lib/time.js'
 import type { MembershipChange } from './peers.js'
 import type { ReceiveStats } from './events.js'
 
@@ -65,7 +65,7 @@ const commands = {
   },
 
   flood: (inflight: number, ms: number): Promise<LoadResult> =>
-    flood((n) => (brokers[0] as Broker).call('bench.echo', payload(n)), inflight, ms),
+    callAtMaxRate((n) => (brokers[0] as Broker).call('bench.echo', payload(n)), inflight, ms),
 
   clear(): void {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
@@ -86,7 +86,7 @@ const commands = {
 
   /** Publishes one event, and returns the time just before publishing. */
   sayOnce: (index: number, n: number, quietMs: number): Promise<number> =>
-    sendAndStayQuiet(() => void brokers[index]?.broadcast('tick', payload(n)), quietMs),
+    sendThenSleep(() => void brokers[index]?.broadcast('tick', payload(n)), quietMs),
 
   received: (): ReceiveStats => ({ ...received, cpuMs: cpuMs() }),
 

@@ -11,7 +11,7 @@ import { now, until } from '../lib/time.js'
 
 /** Fixed ports are safe, because the process has its own network namespace. */
 const firstPort = 9_000
-const settleTimeoutMs = 60_000
+const convergenceTimeoutMs = 60_000
 const valueFor = (n: number): string => payload(n).repeat(10)
 const peers: Telepathine[] = []
 let arrival: Promise<CatchUpTimes>
@@ -32,14 +32,14 @@ const commands = {
 
   /** Resolves when each peer in this process sees `count` other live peers. */
   sees: (count: number): Promise<void> =>
-    until(`${count} live peers`, () => peers.every((peer) => peer.livePeers().length === count), settleTimeoutMs),
+    until(`${count} live peers`, () => peers.every((peer) => peer.livePeers().length === count), convergenceTimeoutMs),
 
   /** Makes each peer write `count` keys. Resolves when every peer in this process has all of them. */
   async write(count: number): Promise<void> {
     for (const peer of peers) for (let n = 0; n < count; n++) peer.set(keyName(n), valueFor(n))
     const hasAll = (peer: Telepathine): boolean =>
       peers.every((writer) => writer === peer || peer.getRemoteKeys(writer.name).length === count)
-    await until('the writers agree', () => peers.every(hasAll), settleTimeoutMs)
+    await until('the writers agree', () => peers.every(hasAll), convergenceTimeoutMs)
   },
 
   /** Sets up {@link commands.arrival} to wait for `count` keys from each of `writers` peers. */

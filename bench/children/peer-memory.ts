@@ -21,7 +21,10 @@ const commands = {
   /** Starts a cluster with a peer on each port. Returns the memory per peer once all know each other. */
   async gather(kind: 'ours' | 'original' | 'moleculerTcp', ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
-    await formCluster(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
+    await formCluster(
+      kind === 'moleculerTcp' ? createMoleculerStarter(ports) : await createPeerStarter(kind, ports),
+      ports.length,
+    )
     await sleep(5_000)
     return ((await usedBytes()) - before) / ports.length
   },
@@ -29,7 +32,7 @@ const commands = {
   /** Returns the memory per peer for standalone peers, which have no cluster. */
   async alone(ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
-    for (const port of ports) await formCluster(await peerStarter('ours', [port]), 1)
+    for (const port of ports) await formCluster(await createPeerStarter('ours', [port]), 1)
     return ((await usedBytes()) - before) / ports.length
   },
 }
@@ -43,7 +46,7 @@ async function formCluster(start: StartPeer, size: number): Promise<void> {
   await until('all know each other', () => known.every((count) => count() === size - 1), 120_000, 250)
 }
 
-async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]): Promise<StartPeer> {
+async function createPeerStarter(kind: 'ours' | 'original', ports: readonly number[]): Promise<StartPeer> {
   const Peer = await loadPeer(kind)
   return async (i) => {
     const peer: BenchPeer = new Peer(ports[i] ?? 0, i === 0 ? [] : [`127.0.0.1:${ports[0]}`], {})
@@ -56,7 +59,7 @@ async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]):
   }
 }
 
-function moleculerStarter(ports: readonly number[]): StartPeer {
+function createMoleculerStarter(ports: readonly number[]): StartPeer {
   const { ServiceBroker } = requireAlternative<{ ServiceBroker: new (options: object) => Broker }>('moleculer')
   const urls = ports.map((port, i) => `tcp://127.0.0.1:${port}/node-${i}`)
   return async (i) => {

@@ -1,7 +1,7 @@
 /** Runs several peers in one process, to measure joining, key propagation and failure detection. */
 import { loadPeer, type BenchPeer, type PeerKind } from '../lib/peers.js'
 import { serve } from '../lib/serve.js'
-import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
+import { cpuMs, now, sendThenSleep } from '../lib/time.js'
 
 /**
  * A `peer:stop` or `peer:start` event about `peer`. `at` is the index, within this process, of the peer that emitted
@@ -59,7 +59,7 @@ const commands = {
 
   set(index: number, key: string, value: string, quietMs: number = 0): Promise<number> {
     received = { value, count: 0, last: 0 }
-    return sendAndStayQuiet(() => void members[index]?.peer.set(key, value), quietMs)
+    return sendThenSleep(() => void members[index]?.peer.set(key, value), quietMs)
   },
 
   /** Resets `received` to track the given value. */

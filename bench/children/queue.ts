@@ -1,7 +1,7 @@
 /** A client or worker for durable jobs, using this library's queue or BullMQ. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { flood, type LoadResult } from '../lib/load-generator.js'
+import { callAtMaxRate, type LoadResult } from '../lib/load-generator.js'
 import { payload } from '../lib/payload.js'
 import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
@@ -71,7 +71,7 @@ const commands = {
     call = async (n) => ((await add(n)) as Job).waitUntilFinished(events)
   },
 
-  awaited: (inflight: number, ms: number): Promise<LoadResult> => flood(call, inflight, ms),
+  awaited: (inflight: number, ms: number): Promise<LoadResult> => callAtMaxRate(call, inflight, ms),
 
   /** Enqueues `count` jobs, `inflight` at a time. Returns the duration in milliseconds. */
   async store(count: number, inflight: number): Promise<number> {

@@ -29,12 +29,12 @@ const writesPerIteration = 100
 
 const stallMonitor = new StallMonitor()
 let peer: Telepathine
-let skippedMs = 0
+let clockOffsetMs = 0
 
 const clock: Clock = {
   ...systemClock,
-  now: () => systemClock.now() + skippedMs,
-  wall: () => systemClock.wall() + skippedMs,
+  now: () => systemClock.now() + clockOffsetMs,
+  wall: () => systemClock.wall() + clockOffsetMs,
 }
 
 async function write(first: number, end: number, one: (n: number) => unknown): Promise<void> {
@@ -94,10 +94,10 @@ const commands = {
     await peer.joined()
   },
 
-  skip: (ms: number) => void (skippedMs += ms),
+  skip: (ms: number) => void (clockOffsetMs += ms),
   live: () => peer.livePeers(),
   known: () => peer.allPeers(),
-  idle: () => stallMonitor.idle(),
+  idle: () => stallMonitor.waitUntilIdle(),
   longest: () => stallMonitor.longest(),
 }
 

@@ -17,7 +17,7 @@ const linkBytesPerSecond = 250_000
 /**
  * The duration of each setup phase. It is long enough to form the cluster, detect the partition, or propagate the keys.
  */
-const phaseMs = 8_000
+const phaseDurationMs = 8_000
 /** The rate below which the link is considered idle. Heartbeats and digests stay far below it. */
 const idleBytesPerSecond = linkBytesPerSecond / 20
 /** Timeout for the catch-up. Transferring the keys over the link takes 12 s. */
@@ -29,14 +29,14 @@ const maxCatchUpSeconds = 300
 export async function measureCatchUp(cluster: WorkloadCluster): Promise<Counts> {
   const sim = await createSimulation(cluster, { peers: clusterSize })
   const [reader, ...writers] = sim.peers as [Telepathine, ...Telepathine[]]
-  await sim.run(phaseMs)
+  await sim.run(phaseDurationMs)
   checkMembers(sim, 'before the cut', () => true)
 
   sim.partition([0])
-  await sim.run(phaseMs)
+  await sim.run(phaseDurationMs)
   checkMembers(sim, 'during the cut', (i, j) => i !== 0 && j !== 0)
   for (const writer of writers) for (let i = 0; i < keysPerWriter; i++) writer.set(`key${i}`, value)
-  await sim.run(phaseMs)
+  await sim.run(phaseDurationMs)
 
   sim.heal()
   sim.network.throttle(0, { sendBytesPerSecond: linkBytesPerSecond, receiveBytesPerSecond: linkBytesPerSecond })

@@ -16,7 +16,7 @@ import type { Counts } from './workload.js'
 const runs = 15
 const input = 'v'.repeat(100)
 /** How long two peers need to discover each other's queues. A queue's first periodic work happens later than this. */
-const discoveryMs = 500
+const discoveryDelayMs = 500
 
 export async function job(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
@@ -94,7 +94,7 @@ async function createDispatcher(cluster: WorkloadCluster, database: CountedDatab
 }
 
 async function waitForDiscovery(cluster: WorkloadCluster, database: CountedDatabase): Promise<void> {
-  for (let ms = 0; ms < discoveryMs; ms++) {
+  for (let ms = 0; ms < discoveryDelayMs; ms++) {
     await database.waitUntilIdle()
     cluster.time.step()
   }

@@ -52,13 +52,18 @@ export async function measure(name: string, { probe, released, present }: Builds
     const args = [probe, name, dir, String(lockPort + 1), readings]
     if (workload.kind === 'instructions') {
       const flags = [...deterministicV8Flags, ...(workload.v8Flags ?? [])]
-      const { operations = NaN } = await run([...cachegrindCommand(readings), ...seededNode(1), ...flags, ...args])
+      const { operations = NaN } = await run([
+        ...cachegrindCommand(readings),
+        ...seededNodeCommand(1),
+        ...flags,
+        ...args,
+      ])
       return [{ instructions: instructionsBetweenReadings(readings) / operations }]
     }
-    if (server !== undefined) return [await run([...seededNode(1), ...args, await server.createDatabase()])]
+    if (server !== undefined) return [await run([...seededNodeCommand(1), ...args, await server.createDatabase()])]
     const { seeds = defaultSeedCount } = workload as TrafficWorkload
     const runs: Counts[] = []
-    for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNode(seed), ...args]))
+    for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNodeCommand(seed), ...args]))
     return runs
   }
 
@@ -75,7 +80,7 @@ export async function measure(name: string, { probe, released, present }: Builds
   }
 }
 
-function seededNode(seed: number): string[] {
+function seededNodeCommand(seed: number): string[] {
   return [process.execPath, `--random-seed=${seed}`, '--hash-seed=1']
 }
 

@@ -10,7 +10,7 @@ import type { Counts } from './workload.js'
 
 const clusterFormationMs = 8_000
 /** How long traffic is measured during the partition, and again after it has ended. */
-const phaseMs = 10_000
+const phaseDurationMs = 10_000
 
 /**
  * Splits a cluster into two halves, has each peer write a key, and heals the partition. Returns the mean counts per
@@ -21,7 +21,7 @@ export async function measurePartition(cluster: WorkloadCluster, size: number): 
   const connections = countConnections()
   const runPhase = async (): Promise<{ bytes: number; connections: number }> => {
     const [bytesBefore, connectionsBefore] = [sim.stats().bytes, connections()]
-    await sim.run(phaseMs)
+    await sim.run(phaseDurationMs)
     return { bytes: (sim.stats().bytes - bytesBefore) / size, connections: (connections() - connectionsBefore) / size }
   }
 

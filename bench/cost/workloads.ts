@@ -11,9 +11,9 @@ import type { Counts, Round, Workload } from './workload.js'
 const burstSize = 500
 const ownedKeyCount = 20_000
 /** Connections opened within this time after `joined()` are included in the cost of joining. */
-const postJoinMs = 5_000
+const postJoinWindowMs = 5_000
 /** How long it takes for the connections opened during a join to close. */
-const settleMs = 90_000
+const connectionCloseDelayMs = 90_000
 
 /**
  * Precomputed 100-byte values. They are decoded from bytes, so that V8 doesn't have to flatten concatenated strings
@@ -184,24 +184,24 @@ async function prepareEchoCalls(cluster: WorkloadCluster, concurrency: number, c
 
 async function prepareIdle(cluster: WorkloadCluster): Promise<Round> {
   const [size, seconds] = [8, 15]
-  await cluster.addPeers(size, settleMs)
+  await cluster.addPeers(size, connectionCloseDelayMs)
   return () => cluster.time.advance(seconds * 1_000).then(() => size * seconds)
 }
 
 async function measureJoinTraffic(cluster: WorkloadCluster): Promise<Counts> {
-  await cluster.addPeers(24, settleMs)
-  const { connections, bytes } = await cluster.activity.measure(() => cluster.addPeers(1, postJoinMs))
+  await cluster.addPeers(24, connectionCloseDelayMs)
+  const { connections, bytes } = await cluster.activity.measure(() => cluster.addPeers(1, postJoinWindowMs))
   return { connections, bytes }
 }
 
 async function measureFormationTraffic(cluster: WorkloadCluster): Promise<Counts> {
-  const { connections, bytes } = await cluster.activity.measure(() => cluster.addPeers(32, postJoinMs))
+  const { connections, bytes } = await cluster.activity.measure(() => cluster.addPeers(32, postJoinWindowMs))
   return { connections, bytes }
 }
 
 async function measureIdleTraffic(cluster: WorkloadCluster): Promise<Counts> {
   const [size, seconds] = [8, 60]
-  await cluster.addPeers(size, settleMs)
+  await cluster.addPeers(size, connectionCloseDelayMs)
   const count = async (): Promise<{ wakes: number; bytes: number }> => {
     const { timers, cancellations, reads, bytes } = await cluster.activity.measure(() =>
       cluster.time.advance(seconds * 1_000),
@@ -210,9 +210,9 @@ async function measureIdleTraffic(cluster: WorkloadCluster): Promise<Counts> {
     return { wakes: (timers + cancellations + reads) / size / seconds, bytes: bytes / size / seconds }
   }
   const { wakes, bytes } = await count()
-  const [temporaryPeer] = await cluster.addPeers(1, postJoinMs)
+  const [temporaryPeer] = await cluster.addPeers(1, postJoinWindowMs)
   await temporaryPeer?.stop()
-  await cluster.time.advance(settleMs)
+  await cluster.time.advance(connectionCloseDelayMs)
   return { wakes, bytes, 'wakes, 1 left': (await count()).wakes }
 }
 
@@ -225,7 +225,7 @@ async function measureCounterMemory(cluster: WorkloadCluster): Promise<Counts> {
   const bytesAfter = async (count: number): Promise<number> => {
     await createBurstRound(cluster, count, { write, arrived })()
     // Give the peers' logs time to drop their copies of the writes, so that only the counters' own memory is measured.
-    await cluster.time.advance(postJoinMs)
+    await cluster.time.advance(postJoinWindowMs)
     return usedBytes(cluster)
   }
   // Exclude the first counters, whose cost includes compiled code and buffers.

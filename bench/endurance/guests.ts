@@ -14,7 +14,7 @@ import { log } from '../lib/report.js'
 import { summarize, type SampleStats } from '../lib/sample.js'
 import { now, sleep } from '../lib/time.js'
 
-const peersPerKill = 200
+const peersBetweenKills = 200
 const sampleCount = 60
 
 /**
@@ -40,7 +40,7 @@ export async function runPeerChurn(
     }
     await guests.call('replace', seed, forgetAfterMS)
     await host.call('use')
-    if (++guestCount % peersPerKill === 0) {
+    if (++guestCount % peersBetweenKills === 0) {
       guests.signal('SIGKILL')
       guests = await spawnChild<GuestCommands>('guests')
     }

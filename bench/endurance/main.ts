@@ -46,7 +46,7 @@ const [stepsPerRound, stepMs] = [8, 125]
 /** The probability that a round stops or kills a process. */
 const terminationProbability = 0.1
 /** How long the processes have to converge with the model after a round. */
-const settleTimeoutMs = 30_000
+const convergenceTimeoutMs = 30_000
 const maxDifferences = 100
 const reportCount = 8
 
@@ -145,7 +145,7 @@ function readJournal(): void {
 }
 
 /** Waits until all processes agree with the model, and reports what still differs after `settleTimeoutMs`. */
-async function settle(shared: string[], ended?: Member, killed?: Member): Promise<void> {
+async function waitForConvergence(shared: string[], ended?: Member, killed?: Member): Promise<void> {
   const writers = ended === undefined ? live : [...live, ended]
   const names = [...shared, ...writers.map(({ name }) => `keys ${name}`)]
   const startedAt = now()
@@ -163,11 +163,11 @@ async function settle(shared: string[], ended?: Member, killed?: Member): Promis
       ...messages.findUnfinishedTasks(killed),
       ...lists.filter((list) => String([...list].sort()) !== members).map((list) => `alive for ${list.join(', ')}`),
     ]
-  } while (found.length > 0 && now() - startedAt < settleTimeoutMs)
+  } while (found.length > 0 && now() - startedAt < convergenceTimeoutMs)
   slowestSettleMs = Math.max(slowestSettleMs, now() - startedAt)
   for (const difference of found) reportDifference(difference)
-  tables.adopt(views[0] ?? {})
-  messages.closeRound(killed)
+  tables.resetToView(views[0] ?? {})
+  messages.validateFinishedTasks(killed)
   if (killed && first.latest.get(killed.serial) !== killed.saidAt.length) count('kills that lost events')
   const { unfinished, dead } = await first.child.call('jobsLeft')
   if (unfinished > 0 || dead !== messages.counts['dead letters'])
@@ -208,7 +208,7 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
   if (joining !== undefined) live.push(await joining)
   readJournal()
   if (ended !== undefined) await first.child.call('run', messages.reassignJobs(ended, first))
-  await settle([...activeTables(round), ...retired.slice(0, 10)], ended, killed)
+  await waitForConvergence([...activeTables(round), ...retired.slice(0, 10)], ended, killed)
   if (ended !== undefined) tables.remove(`keys ${ended.name}`)
   return ended
 }
@@ -264,13 +264,13 @@ for (let i = 1; i <= reportCount && shouldContinue(); i++) {
   for (; shouldContinue() && (now() - startedAt < minute * 60_000 || ended !== undefined); round++) {
     ended = await runRound(ended)
   }
-  await settle([...activeTables(round), ...retiredTables(round)])
+  await waitForConvergence([...activeTables(round), ...retiredTables(round)])
   await reportMemory(minute)
   if (args.snapshots !== undefined && i % (reportCount / 2) === 0) {
     await first.child.call('snapshot', resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`))
     // Wait for the cluster to converge again, because a heap snapshot blocks the process, and the others may have
     // declared it dead.
-    await settle(activeTables(round))
+    await waitForConvergence(activeTables(round))
   }
 }
 if (peerChurn !== undefined && shouldContinue()) console.log(JSON.stringify(await peerChurn))

@@ -99,7 +99,7 @@ export class MessageModel {
   }
 
   /** Validates the calls and jobs of a round. After this, none of them may start or finish again. */
-  closeRound(killed: Incarnation | undefined): void {
+  validateFinishedTasks(killed: Incarnation | undefined): void {
     for (const task of this.#tasks.values()) {
       const { operation, caller, runs, outcome } = task
       const isCall = operation.kind === 'call'

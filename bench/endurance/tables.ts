@@ -66,7 +66,7 @@ export class TableModel {
   }
 
   /** Accepts the values that one process has read as the only allowed ones from now on. */
-  adopt(view: TableContents): void {
+  resetToView(view: TableContents): void {
     for (const { table, key, values } of this.#iterateKeys([view])) {
       const [value = 0] = values
       if (value === 0) this.#tables.get(table)?.delete(key)

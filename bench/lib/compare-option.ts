@@ -1,6 +1,6 @@
 import type { Arguments } from './arguments.js'
 import type { MetricResult } from './metric-result.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './interleave.js'
+import { withoutSetup, runInterleaved, type RoundResults } from './interleave.js'
 import type { AlternativeName } from './alternatives.js'
 
 export interface OptionComparison<Metric extends string> {
@@ -36,7 +36,7 @@ export async function compareOption<Metric extends string>(
   }
 
   const others = Object.entries(rivals).map(([alternative, measureAlternative]) => {
-    const start = freshEachRound(() => measureAlternative().then((values) => labeled('with', (name) => values[name])))
+    const start = withoutSetup(() => measureAlternative().then((values) => labeled('with', (name) => values[name])))
     return [alternative, start] as const
   })
   const starters = { ours: async () => ({ measure: measureBoth }), ...Object.fromEntries(others) }

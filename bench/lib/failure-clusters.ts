@@ -13,7 +13,7 @@ import { now, sleep, until } from './time.js'
 export type Failure = 'SIGKILL' | 'SIGSTOP' | 'deaf'
 
 /** How long to wait before each failure, so that the failure detectors can learn the normal heartbeat intervals. */
-export const settleMs = 4_000
+export const preFailureDelayMs = 4_000
 
 /** A running cluster whose members all know each other. */
 export interface FailureCluster {
@@ -169,7 +169,7 @@ export async function measureOneFailure(
   const cluster = await failureClusters[system](count)
   await cluster.warmUpConnections()
   // Wait less before a kill, because detecting a closed connection doesn't depend on learned intervals.
-  await sleep(failure === 'SIGKILL' ? settleMs / 2 : settleMs)
+  await sleep(failure === 'SIGKILL' ? preFailureDelayMs / 2 : preFailureDelayMs)
   const victim = 1 + Math.floor(Math.random() * (count - 1))
   return { ms: await cluster.injectFailure(victim, failure).finally(() => cluster.end()) }
 }

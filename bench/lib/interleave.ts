@@ -24,7 +24,7 @@ export type GetMetricStats<Metric extends string> = (metric: Metric) => Pick<Met
  * Adapts a `measure` function for `runInterleaved`. Use it for a system that needs no setup, because `measure` starts
  * and stops its own processes in each round.
  */
-export const freshEachRound =
+export const withoutSetup =
   <Metric extends string>(measure: () => Promise<RoundResults<Metric>>) =>
   async (): Promise<Contender<Metric>> => ({ measure })
 

@@ -14,7 +14,7 @@ export interface LoadResult {
  * Makes calls as fast as possible for `ms`, with `inflight` at a time. Latencies are only recorded at a concurrency of
  * 1.
  */
-export async function flood(call: MakeCall, inflight: number, ms: number): Promise<LoadResult> {
+export async function callAtMaxRate(call: MakeCall, inflight: number, ms: number): Promise<LoadResult> {
   const latencies: number[] = []
   const failures: Record<string, number> = {}
   let count = 0
@@ -42,7 +42,7 @@ export async function flood(call: MakeCall, inflight: number, ms: number): Promi
  * Makes calls at a fixed rate, even if earlier ones are still pending, so that the latencies include all queueing
  * delay.
  */
-export async function steady(call: MakeCall, perSecond: number, seconds: number): Promise<LoadResult> {
+export async function callAtFixedRate(call: MakeCall, perSecond: number, seconds: number): Promise<LoadResult> {
   const latencies: number[] = []
   const failures: Record<string, number> = {}
   const waiting: Promise<unknown>[] = []

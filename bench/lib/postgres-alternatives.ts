@@ -119,9 +119,9 @@ async function graphile({ url, handle }: QueueOptions): Promise<Producer> {
   }
 }
 
-const throwWorkerOnly = (): never => {
+const throwWorkerOnlyError = (): never => {
   throw new Error('this process only runs jobs')
 }
-const noProducer: Producer = { add: throwWorkerOnly, addAll: throwWorkerOnly }
+const noProducer: Producer = { add: throwWorkerOnlyError, addAll: throwWorkerOnlyError }
 
 export const postgresAlternatives = { bullmqPostgres, pgBoss, graphile }

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { WebSocket } from 'ws'
-import { liveProtocol, liveVersion } from '../../lib/http/live/protocol.js'
+import { liveProtocol, liveProtocolVersion } from '../../lib/http/live/protocol.js'
 import type { StateKind, StallsCommands } from '../children/stalls.js'
 import { endAll, spawnChild, type Child } from './child.js'
 import { freePorts } from './peers.js'
@@ -24,7 +24,7 @@ export class StallCluster {
   readonly #stateKind: StateKind
   readonly #dir: string
   #ports: number[] = []
-  #skippedMs = 0
+  #clockOffsetMs = 0
   #isWriterDead = false
 
   /** The peers write their snapshots to `dir`. */
@@ -65,7 +65,7 @@ export class StallCluster {
     const child = await spawnChild<StallsCommands>('stalls', { execArgv: stallV8Flags })
     // Discard the stall caused by loading the program, which isn't the library's cost.
     await child.call('longest')
-    await child.call('skip', this.#skippedMs)
+    await child.call('skip', this.#clockOffsetMs)
     const port = this.#ports[index] as number
     const seeds = index > 0 ? [this.#name(0)] : this.readers.map((_, i) => this.#name(i + 1))
     const snapshot = join(this.#dir, `${port}.json`)
@@ -79,7 +79,7 @@ export class StallCluster {
 
   /** Advances the peers' clocks, and waits for them to notice at their next heartbeat. */
   async advanceClocks(ms: number, peers = this.all): Promise<void> {
-    this.#skippedMs += ms
+    this.#clockOffsetMs += ms
     await Promise.all(peers.map((peer) => peer.call('skip', ms)))
     await sleep(700)
   }
@@ -127,7 +127,7 @@ export class StallCluster {
     let hasKeys = false
     socket.on('message', (text: Buffer) => (hasKeys ||= 'keys' in (JSON.parse(text.toString()) as object)))
     await once(socket, 'open')
-    socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { keys: {} } }))
+    socket.send(JSON.stringify({ type: 'hello', version: liveProtocolVersion, want: { keys: {} } }))
     await until('the dashboard shows keys', () => hasKeys, waitTimeoutMs)
     await sleep(1_000)
     socket.close()

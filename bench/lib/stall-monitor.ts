@@ -20,7 +20,7 @@ export const stallV8Flags = [
  * The CPU time of a GC pause is only sampled, by another thread, if the pause is longer than this. Kernel ticks are too
  * coarse to measure shorter pauses.
  */
-const longPauseMs = 20
+const minSampledPauseMs = 20
 
 /** An interval on the `performance.now()` clock. */
 interface Span {
@@ -55,7 +55,7 @@ export class StallMonitor {
   }
 
   /** Waits until the process is mostly idle. */
-  async idle(): Promise<void> {
+  async waitUntilIdle(): Promise<void> {
     for (let isBusy = true; isBusy;) {
       const before = performance.eventLoopUtilization()
       await sleep(300)
@@ -65,13 +65,13 @@ export class StallMonitor {
 
   /** Waits until the process is idle, then returns the longest stall since the last call, in ms. The minimum is 1. */
   async longest(): Promise<number> {
-    await this.idle()
+    await this.waitUntilIdle()
     const iterations = this.#iterations.splice(0)
     return longestStall(iterations, await this.#withCpuTimes(this.#gcPauses.splice(0)))
   }
 
   async #withCpuTimes(pauses: readonly Span[]): Promise<TimedSpan[]> {
-    const long = pauses.filter(({ duration }) => duration > longPauseMs)
+    const long = pauses.filter(({ duration }) => duration > minSampledPauseMs)
     const ends = await this.#sampler.cpuMsAt(
       long.flatMap(({ startTime, duration }) => [startTime, startTime + duration]),
     )

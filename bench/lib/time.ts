@@ -31,7 +31,7 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => set
  * responding immediately. That would wake its parent, and so delay any system that sends its messages at the end of the
  * event loop iteration.
  */
-export async function sendAndStayQuiet(send: () => void, quietMs: number): Promise<number> {
+export async function sendThenSleep(send: () => void, quietMs: number): Promise<number> {
   const quiet = sleep(quietMs)
   const startedAt = now()
   send()

@@ -16,7 +16,7 @@ export function describeMachine(): string {
 }
 
 /** Runs a measurement, and samples the background load before and after, while none of its processes is running. */
-export async function withLoad<T>(measure: () => Promise<T>): Promise<[T, BackgroundLoad]> {
+export async function withBackgroundLoad<T>(measure: () => Promise<T>): Promise<[T, BackgroundLoad]> {
   const [average, before] = [Number(loadavg()[0]?.toFixed(1)), await busyPercent()]
   return [await measure(), { average, busy: [before, await busyPercent()] }]
 }

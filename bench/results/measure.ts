@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { MetricResult } from '../lib/metric-result.js'
 import { benchDir } from '../lib/directories.js'
 import { getAvailability } from '../lib/alternatives.js'
-import { describeMachine, withLoad } from './machine.js'
+import { describeMachine, withBackgroundLoad } from './machine.js'
 import type { Row } from './rows.js'
 import type { Result, Results } from './stored.js'
 
@@ -36,7 +36,7 @@ export async function measureGroup(group: RowGroup, commit: string, flags: reado
   const installed = new Set(group.map(({ rival }) => rival).filter((rival) => 'versions' in getAvailability(rival)))
   const onlyFlags = ['ours', ...installed].flatMap((side) => ['--only', side])
   const startedAt = new Date()
-  const [figures, load] = await withLoad(async () =>
+  const [figures, load] = await withBackgroundLoad(async () =>
     installed.size === 0 || skipReason !== undefined ? [] : runScript(script, [part, ...onlyFlags, ...flags]),
   )
   const origin = {

@@ -9,7 +9,7 @@ import type { Result, Results } from './stored.js'
 
 const startMarker = '<!-- figures: written by npm run bench -->'
 const endMarker = '<!-- end of figures -->'
-const threeDigits = new Intl.NumberFormat('en-US', { minimumSignificantDigits: 3, maximumSignificantDigits: 3 })
+const threeDigitFormat = new Intl.NumberFormat('en-US', { minimumSignificantDigits: 3, maximumSignificantDigits: 3 })
 
 type MeasuredRow = Row & Result
 
@@ -85,8 +85,8 @@ function renderResultTable(all: readonly MeasuredRow[], withRanges: boolean): st
     const [{ title }, theirs] = [alternatives[rival], figure?.rivals?.[rival]]
     if (figure?.ours === undefined || theirs === undefined) return [label, '', title, `not measured: ${failure}`]
     const write = ({ median, min, max, count }: SampleStats): string => {
-      const range = withRanges && count > 1 ? ` (${threeDigits.format(min)}–${threeDigits.format(max)})` : ''
-      return `${threeDigits.format(median)}${unitSuffix(figure.unit)}${range}`
+      const range = withRanges && count > 1 ? ` (${threeDigitFormat.format(min)}–${threeDigitFormat.format(max)})` : ''
+      return `${threeDigitFormat.format(median)}${unitSuffix(figure.unit)}${range}`
     }
     return [label, write(figure.ours), `${title}: ${write(theirs)}`, formatComparison(figure)]
   })

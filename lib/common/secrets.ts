@@ -33,7 +33,7 @@ const hexValuePattern = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
  * Matches the credentials in `user:password@host:port`. Without a port, they can't be distinguished from a key such as
  * `user:<email>`.
  */
-const bareLoginPattern = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
+const hostCredentialsPattern = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
 /** Matches any text that {@link redact} would change. */
 const possibleSecretPattern = /-----|:\/|=|":|[\w+/-]{43}/
 /** Quotes and punctuation that follow a value in a message. */
@@ -67,7 +67,7 @@ export function redactValue(value: string): string {
   const [, scheme, rest] = /^([\w+.-]+:\/\/)(.*)$/s.exec(value) ?? []
   return redact(
     scheme === undefined || rest === undefined
-      ? value.replace(bareLoginPattern, '…')
+      ? value.replace(hostCredentialsPattern, '…')
       : scheme + redactAfterScheme(scheme, rest),
   )
 }
@@ -76,7 +76,7 @@ export function redactValue(value: string): string {
  * Like {@link redactValue}, but for an invalid address. Everything before an `@` is hidden if it contains a colon,
  * because it may be a password.
  */
-export function redactLogin(address: string): string {
+export function redactAddress(address: string): string {
   const redacted = redactValue(address)
   return /^[^:]*:.*@/s.test(redacted) ? redacted.replace(/^(\w+:\/\/)?.*@/s, '$1…@') : redacted
 }
@@ -93,7 +93,8 @@ export function registerSecret(secret: string, replacement = '…'): void {
  * converted to lowercase.
  */
 export function registerSecretsInHost(host: string): void {
-  for (const label of host.match(/[\w-]{43,}/g) ?? []) if (isKeyShaped(label)) registerSecret(label.toLowerCase())
+  for (const label of host.match(/[\w-]{43,}/g) ?? [])
+    if (looksLikeSecretKey(label)) registerSecret(label.toLowerCase())
 }
 
 /** Hides only the secrets passed to {@link registerSecret}, for text that may show key-like values on purpose. */
@@ -159,14 +160,14 @@ function redactKeys(run: string): string {
   // Check each path segment separately, unless the slashes are part of standard base64 or of an Ed25519 key without its
   // PEM header.
   const isBase64 = /[+=]|MC4CAQAw/.test(run)
-  return run.replace(isBase64 ? /.+/ : /[^/]+/g, (part) => (isKeyShaped(part) ? '…' : part))
+  return run.replace(isBase64 ? /.+/ : /[^/]+/g, (part) => (looksLikeSecretKey(part) ? '…' : part))
 }
 
 /**
  * Whether a string looks like a random key. It misses about 2 in 100,000 keys. Hashes and UUIDs don't match because
  * they use a single case, and job tokens are too short.
  */
-function isKeyShaped(text: string): boolean {
+function looksLikeSecretKey(text: string): boolean {
   // Require more case changes in a long string, because a name may contain a short random part, as temporary
   // directories do.
   return text.length >= 43 && (text.match(caseChangePattern)?.length ?? 0) >= (text.length > 44 ? 4 : 2)

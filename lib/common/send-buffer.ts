@@ -65,7 +65,7 @@ export class SendBuffer {
   }
 
   /** The sequence number of the first message that {@link SendBuffer.nextBatch} will return. */
-  get firstUnsent(): number {
+  get firstUnsentSequence(): number {
     return this.#baseSequence + this.#firstUnsentIndex
   }
 

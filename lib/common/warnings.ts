@@ -183,7 +183,7 @@ const processReporter = new Reporter(systemClock, allPeersSink)
  * Reports to all running peers in the process. For a report about one peer, use its `port.reporter` instead. Never
  * throws.
  */
-export function reportToAll(report: Report): void {
+export function reportToAllPeers(report: Report): void {
   processReporter.report(report)
 }
 
@@ -201,7 +201,7 @@ export function subscribeToProcessReports(sink: ReportSink): () => void {
 
 /** Warns about a probable misuse of the API, once for each `subject`. `cause` states the rule. */
 export function warnOnce(subject: string, cause: string, code: ErrorCode = 'ERR_OPTION'): void {
-  reportToAll({ code, subject, cause })
+  reportToAllPeers({ code, subject, cause })
 }
 
 /** Reports an error that has no listener, once for each stack trace. */

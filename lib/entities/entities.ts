@@ -122,7 +122,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
       isBusy: () => this.#isBusy(),
       abortWork: () => this.#host?.abort(),
       handOffState: (limitMs) => this.#handOff(limitMs),
-      flush: (limitMs) => (port.shutdown.isFinishing ? undefined : this.#handOff(limitMs)),
+      flush: (limitMs) => (port.shutdown.isStoppingLayers ? undefined : this.#handOff(limitMs)),
       abortFlush: () => this.#host?.abort(),
       close: () => {
         this.#end()

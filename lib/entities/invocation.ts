@@ -22,7 +22,7 @@ export class Invocation implements HandlerContext, CallTimes {
   /** Size of the encoded arguments. */
   bytes = 0
   arrivedAt = 0
-  unreadMs = 0
+  socketWaitMs = 0
   startedAt = 0
   dueAt = Infinity
   /** Whether the invocation's method or hook has finished. */
@@ -50,7 +50,7 @@ export class Invocation implements HandlerContext, CallTimes {
    */
   outOfContextState: OutOfContextState | undefined
   /** The encoded initial state, which is set once the invocation has deleted the stored state. */
-  initial: Uint8Array | undefined
+  initialStateBytes: Uint8Array | undefined
   /** Whether to keep the entity open after this invocation, or undefined to leave the setting unchanged. */
   isKept: boolean | undefined
   events: Uint8Array[] | undefined
@@ -92,7 +92,7 @@ export class Invocation implements HandlerContext, CallTimes {
    */
   clear(): void {
     this.args = emptyArray
-    this.stateCopy = this.outOfContextState = this.initial = this.events = undefined
+    this.stateCopy = this.outOfContextState = this.initialStateBytes = this.events = undefined
   }
 
   abort(reason: unknown): void {

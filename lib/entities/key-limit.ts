@@ -17,7 +17,7 @@ export class KeyLimit {
     return this.#usageByKey.get(key) ?? 0
   }
 
-  hasRoom(key: string, amount: number): boolean {
+  hasCapacity(key: string, amount: number): boolean {
     if (this.total + amount <= this.#limit) return true
     const own = this.getUsage(key)
     const keys = this.#usageByKey.size + (own === 0 ? 1 : 0)

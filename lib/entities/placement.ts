@@ -42,7 +42,7 @@ export class Placement {
   fallbackHost: string | undefined
   readonly #registry: ServiceRegistry
   readonly #services: ReturnType<typeof getServiceNames>
-  readonly #seed: number
+  readonly #hashSeed: number
   #endpoints: readonly Endpoint[] | undefined
   /** The hosts that accept shards, each with the hash of its name. */
   #hosts = new Map<string, number>()
@@ -53,7 +53,7 @@ export class Placement {
   constructor(registry: ServiceRegistry, type: string) {
     this.#registry = registry
     this.#services = getServiceNames(type)
-    this.#seed = hash32(type, 0)
+    this.#hashSeed = hash32(type, 0)
   }
 
   /** All live hosts, regardless of their store. The array is replaced whenever they change. */
@@ -149,7 +149,7 @@ export class Placement {
     this.#activeStoreId = byAge[0]?.store ?? noQueueStoreId
     this.#databaseId = byAge.find(({ store, place }) => store === this.#activeStoreId && place !== '')?.place ?? ''
     const hosts = adverts.filter((each) => this.usesActiveStore(each) && each.isReady && each.since !== standbyMarker)
-    this.#hosts = new Map(hosts.map(({ peer }) => [peer, hash32(peer, this.#seed)]))
+    this.#hosts = new Map(hosts.map(({ peer }) => [peer, hash32(peer, this.#hashSeed)]))
     this.#assignments = Array.from({ length: shardCount }, () => undefined)
   }
 }

@@ -61,7 +61,7 @@ export function decideSyncAction(
  * A placeholder hash for a version that was synced in a different directory at the same path, so its contents were
  * never in the current directory. It sorts before every real hash.
  */
-export const foreignHash = '!'
+export const swappedDirHash = '!'
 
 /**
  * Returns a substitute for the last synced version of a file whose directory has been swapped, for example by a
@@ -69,8 +69,11 @@ export const foreignHash = '!'
  * file conflicts with the synced version, and a copy of the loser is saved. If `yields` is set, the local file wins
  * even if its timestamp is earlier.
  */
-export function toForeignBase({ time }: FileVersion, { yields }: { yields?: boolean | undefined } = {}): FileVersion {
-  return { time: yields ? time : -1, hash: foreignHash }
+export function toSwappedDirBase(
+  { time }: FileVersion,
+  { yields }: { yields?: boolean | undefined } = {},
+): FileVersion {
+  return { time: yields ? time : -1, hash: swappedDirHash }
 }
 
 /**
@@ -80,22 +83,25 @@ export function toForeignBase({ time }: FileVersion, { yields }: { yields?: bool
  */
 export function isPresumedStale(base: FileVersion | undefined, hash: string, remote: FileVersion): boolean {
   if (!base || hash === '' || hash === remote.hash) return false
-  return base.hash === foreignHash || (base.replaced === foreignHash && base.hash === hash && !hasSeen(remote, base))
+  return (
+    base.hash === swappedDirHash ||
+    (base.replaced === swappedDirHash && base.hash === hash && !includesChange(remote, base))
+  )
 }
 
 /**
  * Maximum number of editors in a lineage (a version vector). The oldest are dropped first, which at worst causes a
  * spurious conflict.
  */
-export const maxLineageEditors = 32
+export const maxVersionVectorSize = 32
 
 /** Returns the lineage for a new version written by `editor`. */
-export function mergeLineage(editor: string, time: number, parents: readonly (Lineage | undefined)[]): Lineage {
+export function mergeVersionVectors(editor: string, time: number, parents: readonly (Lineage | undefined)[]): Lineage {
   const times = new Map([[editor, time]])
   for (const [name, at] of parents.flatMap((parent) => Object.entries(parent ?? {}))) {
     times.set(name, Math.max(at, times.get(name) ?? at))
   }
-  return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, maxLineageEditors))
+  return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, maxVersionVectorSize))
 }
 
 /** Whether a later version descends from the contents of `base`. */
@@ -103,14 +109,14 @@ function descendsFrom(incoming: FileVersion, base: FileVersion | undefined): boo
   if (incoming.replaced === base?.hash) return true
   // A version synced by an earlier release doesn't appear in any lineage, so only the hash comparison above can prove
   // that `incoming` descends from it.
-  return base?.seen === undefined ? incoming.seen === undefined : hasSeen(incoming, base)
+  return base?.seen === undefined ? incoming.seen === undefined : includesChange(incoming, base)
 }
 
 /**
  * Whether a later version includes the change that produced `base`. Always true for a record from an earlier release,
  * which has only a timestamp.
  */
-export function hasSeen({ seen }: FileVersion, base: FileVersion | undefined): boolean {
+export function includesChange({ seen }: FileVersion, base: FileVersion | undefined): boolean {
   if (seen === undefined) return true
   const [editor, at = 0] = Object.entries(base?.seen ?? {}).sort(([, a], [, b]) => b - a)[0] ?? []
   return editor === undefined || (seen[editor] ?? -Infinity) >= at
@@ -118,7 +124,7 @@ export function hasSeen({ seen }: FileVersion, base: FileVersion | undefined): b
 
 /** Whether the incoming version only has the old contents that `base` replaced, even though its timestamp is later. */
 function isSupersededBy(incoming: FileVersion, base: FileVersion | undefined): boolean {
-  if (incoming.replaced === foreignHash) return false
+  if (incoming.replaced === swappedDirHash) return false
   return (
     base !== undefined &&
     base.hash !== '' &&

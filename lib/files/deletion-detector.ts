@@ -64,7 +64,7 @@ export class DeletionDetector {
     if (at === name && stats?.isFile()) return this.#recordPresent(name, dirs)
     if (stats?.isSymbolicLink()) {
       if (at === name && this.#isFile(name)) return this.#recordPresent(name, dirs, readLinkInfo(this.#path(name)))
-      if (at === name && hasLostTarget(this.#path(name), known?.link)) return absent
+      if (at === name && isLinkTargetDeleted(this.#path(name), known?.link)) return absent
       return hiddenFile(at, 'is a link that is not followed')
     }
     if (known && stats && !stats.isFile() && !stats.isDirectory())
@@ -159,7 +159,7 @@ export class DeletionDetector {
       dir = at
       at = joinName(dir, part)
       stats = statIfExists(this.#path(at), lstatSync)
-      if (stats?.isSymbolicLink() && this.#tree.isVolumeLink(at))
+      if (stats?.isSymbolicLink() && this.#tree.isKubernetesLink(at))
         stats = statIfExists(this.#path(at), statSync) ?? stats
     }
     return { dirs, dir, at, stats }
@@ -217,7 +217,7 @@ function readLinkInfo(path: string): LastKnownLocation['link'] {
 }
 
 /** Whether a symlink is unchanged, but its target is missing from the directory in which it was last seen. */
-function hasLostTarget(path: string, link: LastKnownLocation['link']): boolean {
+function isLinkTargetDeleted(path: string, link: LastKnownLocation['link']): boolean {
   if (!link || readlinkSync(path) !== link.text || statIfExists(link.target, lstatSync)) return false
   const dir = statIfExists(dirname(link.target), statSync)
   return dir !== undefined && identityOf(dir) === link.dir

@@ -45,7 +45,7 @@ export function isSameDirectory(a: DirectoryIdentity | undefined, b: DirectoryId
  * Returns false if `now` was created on the same file system after those changes, because it is then a deliberate
  * replacement, for example by a build.
  */
-export function isForeignDirectory(now: DirectoryIdentity | undefined, before: DirectoryIdentity | undefined): boolean {
+export function isSwappedDirectory(now: DirectoryIdentity | undefined, before: DirectoryIdentity | undefined): boolean {
   if (!now || !before || isSameDirectory(now, before)) return false
   return now.device !== before.device || now.bornAt <= before.changedAt
 }

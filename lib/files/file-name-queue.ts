@@ -14,7 +14,7 @@ const batchSize = 32
 export class FileNameQueue {
   readonly #queuedItems = new Set<string | (() => void)>()
   readonly #processName: (name: string) => Promise<void>
-  readonly #mayOverlap: (name: string) => boolean
+  readonly #canRunConcurrently: (name: string) => boolean
   #processingLoop: Promise<void> | undefined
   #closed = false
 
@@ -24,7 +24,7 @@ export class FileNameQueue {
    */
   constructor(processName: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
     this.#processName = processName
-    this.#mayOverlap = mayOverlap
+    this.#canRunConcurrently = mayOverlap
   }
 
   /** Adds a name to the queue. */
@@ -65,7 +65,8 @@ export class FileNameQueue {
     // The last names in a backlog are processed one at a time, so no batch is still running when the loop ends.
     const batch = new Map<unknown, Promise<void>>()
     for (const name of this.#queuedItems) {
-      const canBatch = () => typeof name === 'string' && this.#queuedItems.size > batchSize && this.#mayOverlap(name)
+      const canBatch = () =>
+        typeof name === 'string' && this.#queuedItems.size > batchSize && this.#canRunConcurrently(name)
       if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !canBatch())) {
         await Promise.all(batch.values())
         batch.clear()

@@ -5,13 +5,13 @@ import { setLongTimeout, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { FileOnDisk } from './shared-directory.js'
 import { DeletionDetector } from './deletion-detector.js'
-import { RootGuard } from './root-guard.js'
+import { RootWatcher } from './root-watcher.js'
 import { WatchedTree } from './watched-tree.js'
 
 /**
  * Some editors replace a file by removing it first, so a file that reappears within this time isn't treated as deleted.
  */
-const replaceWindowMs = 100
+const deletionGraceMs = 100
 /** How often to poll for changes that generate no events: changes to the root, to mounts, and to symlink targets. */
 const pollIntervalMs = 250
 /** The number of polls between full scans, which detect changes on file systems that don't generate events. */
@@ -20,11 +20,11 @@ const pollsPerScan = 240
  * If this many events arrive between two polls, some may have been dropped. It is half the size of the Linux event
  * queue.
  */
-const burstThreshold = 8_192
+const eventBurstThreshold = 8_192
 /** A file is reported as busy after this many consecutive checks find that it has changed. */
-const checksUntilBusy = 25
+const maxChecksBeforeBusyError = 25
 /** Maximum delay between two checks during `close`. */
-const maxClosingSettleMs = 1_000
+const maxSettleMsOnClose = 1_000
 
 /** Options and callbacks for a {@link FileWatcher}. */
 export interface FileWatcherOptions {
@@ -44,7 +44,7 @@ export interface FileWatcherOptions {
 }
 
 /** A file that may still be changing. */
-interface UnsettledFile {
+interface ChangingFile {
   /** The file's state at the last check, or null before the first check. */
   state: FileState | undefined | null
   checks: number
@@ -73,11 +73,11 @@ export class FileWatcher {
    * The files that have changed recently and haven't been reported yet. Like the other collections here, this is
    * bounded by the number of files.
    */
-  readonly #unsettledFiles = new Map<string, UnsettledFile>()
+  readonly #changingFiles = new Map<string, ChangingFile>()
   /** The last reported state of each file, and of each symlinked directory. */
-  readonly #settledStates = new Map<string, FileState>()
+  readonly #reportedStates = new Map<string, FileState>()
   /** The files that must be checked before `open` or `close` can resolve. */
-  readonly #awaitedNames = new Set<string>()
+  readonly #pendingScanFiles = new Set<string>()
   #onAllSettled: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
@@ -89,15 +89,15 @@ export class FileWatcher {
    * Detects replacement of the root directory. Unlike the tree's watchers, it isn't recreated by a scan, and stays open
    * until `close` has finished.
    */
-  #rootGuard: RootGuard | undefined
+  #rootWatcher: RootWatcher | undefined
   /** The value of {@link WatchedTree.eventCount} when `#rootGuard` was created. */
-  #eventCountAtGuardStart = 0
+  #eventCountAtWatchStart = 0
   #lastRootCheck: Promise<void> = Promise.resolve()
   #isPolling = false
   #pollsUntilScan = pollsPerScan
   #eventsAtLastPoll = WatchedTree.eventCount
   /** Whether the last poll followed a burst of events. */
-  #hadBurst = false
+  #hadEventBurst = false
   /** The files that existed when `close` was called. If they are deleted later, that isn't reported. */
   #filesAtClose = new Set<string>()
 
@@ -120,14 +120,14 @@ export class FileWatcher {
    */
   static async open(path: string, settleMs: number, options: FileWatcherOptions): Promise<FileWatcher> {
     const self = new FileWatcher(path, (await stat(path)).isDirectory(), settleMs, options)
-    await self.#scanAndSettle()
+    await self.#scanAndWaitUntilStable()
     self.#phase = 'running'
     return self
   }
 
   /** Returns the previously reported files under the directory `name`, or an empty array if it isn't a directory. */
   filesBelow(name: string): string[] {
-    return [...this.#tree.namesBelow(name)].filter((below) => this.#settledStates.has(below))
+    return [...this.#tree.namesBelow(name)].filter((below) => this.#reportedStates.has(below))
   }
 
   /** The root's real path. When watching a single file, the root is the file's directory. */
@@ -144,8 +144,8 @@ export class FileWatcher {
    * Returns whether a file that was just read matches its last reported state. Pass undefined for a missing file. If it
    * doesn't match, the file is still changing, and will be reported again.
    */
-  confirmSettled(name: string, file: FileOnDisk | undefined): boolean {
-    const settled = this.#settledStates.get(name)
+  confirmStable(name: string, file: FileOnDisk | undefined): boolean {
+    const settled = this.#reportedStates.get(name)
     if (settled?.size === file?.data.length && settled?.time === file?.time) return true
     this.scheduleCheck(name)
     return false
@@ -155,7 +155,7 @@ export class FileWatcher {
    * Starts checking a file, even if there was no file system event for it, and reports the file once it stops changing.
    */
   scheduleCheck(name: string): void {
-    if (this.#phase !== 'closed' && !this.#unsettledFiles.has(name)) this.#startChecking(name)
+    if (this.#phase !== 'closed' && !this.#changingFiles.has(name)) this.#startChecking(name)
   }
 
   /** Checks whether the root is still the same directory. */
@@ -165,7 +165,7 @@ export class FileWatcher {
 
   /** Records which files currently exist. Must be called synchronously when the user calls `close`. */
   snapshotForClose(): void {
-    const names = [...this.#settledStates.keys(), ...this.#unsettledFiles.keys()]
+    const names = [...this.#reportedStates.keys(), ...this.#changingFiles.keys()]
     this.#filesAtClose = new Set(names.filter((name) => existsSync(join(this.#tree.rootPath, name))))
   }
 
@@ -176,36 +176,36 @@ export class FileWatcher {
     if (this.#phase !== 'running') return
     this.#phase = 'closing'
     this.#tree.close()
-    this.#settleMs = Math.min(this.#settleMs, maxClosingSettleMs)
-    for (const [name, { cancel, changedAt }] of this.#unsettledFiles) {
+    this.#settleMs = Math.min(this.#settleMs, maxSettleMsOnClose)
+    for (const [name, { cancel, changedAt }] of this.#changingFiles) {
       cancel?.()
       this.#startChecking(name, { changedAt })
     }
-    await this.#scanAndSettle()
+    await this.#scanAndWaitUntilStable()
     this.#phase = 'closed'
     clearInterval(this.#pollTimer)
-    this.#rootGuard?.close()
-    for (const [name, { cancel, checks }] of this.#unsettledFiles) {
+    this.#rootWatcher?.close()
+    for (const [name, { cancel, checks }] of this.#changingFiles) {
       cancel?.()
       if (checks > 1) this.#reportBusy(name)
     }
-    this.#unsettledFiles.clear()
+    this.#changingFiles.clear()
   }
 
-  async #scanAndSettle(): Promise<void> {
+  async #scanAndWaitUntilStable(): Promise<void> {
     this.#isScanning = true
-    for (const name of this.#unsettledFiles.keys()) this.#awaitedNames.add(name)
+    for (const name of this.#changingFiles.keys()) this.#pendingScanFiles.add(name)
     await this.#refreshRoot({ mustScan: true })
     this.#isScanning = false
-    if (this.#awaitedNames.size > 0) await new Promise<void>((resolve) => (this.#onAllSettled = resolve))
+    if (this.#pendingScanFiles.size > 0) await new Promise<void>((resolve) => (this.#onAllSettled = resolve))
   }
 
   async #poll(): Promise<void> {
     if (this.#isPolling || this.#phase !== 'running') return
     this.#isPolling = true
-    this.#hadBurst = this.#isInBurst
+    this.#hadEventBurst = this.#isInEventBurst
     // Postpone the scan until the burst is over, because a single scan is enough.
-    if (this.#hadBurst) this.#pollsUntilScan = 2
+    if (this.#hadEventBurst) this.#pollsUntilScan = 2
     this.#eventsAtLastPoll = WatchedTree.eventCount
     const isDue = --this.#pollsUntilScan === 0
     if (isDue) this.#pollsUntilScan = pollsPerScan
@@ -221,26 +221,26 @@ export class FileWatcher {
       if (this.#phase === 'closed') return
       const tree = this.#tree
       const before = this.#rootStats
-      let oldGuard: RootGuard | undefined
+      let oldWatcher: RootWatcher | undefined
       try {
         const base = await realpath(tree.rootPath)
         // Create a new root guard before calling `stat`, so that it notices any replacement that `stat` misses.
-        if (this.#mayRootBeReplaced) oldGuard = this.#renewGuard(base)
+        if (this.#mayRootBeReplaced) oldWatcher = this.#renewRootWatcher(base)
         const root = await stat(join(base, sep))
         this.#hasBirthTime ||= root.birthtimeMs > 0 && root.birthtimeMs !== root.ctimeMs
-        const hadEvent = this.#rootGuard ? oldGuard?.hadEvent === true : isSuspect
+        const hadEvent = this.#rootWatcher ? oldWatcher?.hadEvent === true : isSuspect
         const isSameInode = base === tree.realRoot && root.dev === before?.dev && root.ino === before.ino
-        const isKnown = isSameInode && ((await this.#probeRoot(oldGuard)) ?? this.#isSameRoot(before, root, hadEvent))
+        const isKnown = isSameInode && ((await this.#probeRoot(oldWatcher)) ?? this.#isSameRoot(before, root, hadEvent))
         if (isKnown && root.mode !== before.mode) {
           // Recheck every file, because each file's record includes the root's mode.
           this.#rootStats = root
-          for (const name of this.#settledStates.keys()) this.scheduleCheck(name)
+          for (const name of this.#reportedStates.keys()) this.scheduleCheck(name)
         }
         if (isKnown && !mustScan) return
         if (!isKnown) {
           if (tree.realRoot !== '') this.#options.onRootReplaced?.()
           tree.unwatch('')
-          this.#renewGuard(base)?.close()
+          this.#renewRootWatcher(base)?.close()
           tree.realRoot = base
           this.#rootStats = root
         }
@@ -248,13 +248,13 @@ export class FileWatcher {
       } catch (error) {
         if (!before) return
         this.#rootStats = undefined
-        this.#rootGuard?.close()
+        this.#rootWatcher?.close()
         tree.unwatch('')
         if (this.#phase !== 'closing') this.#options.onError(error as Error)
       } finally {
-        oldGuard?.close()
+        oldWatcher?.close()
       }
-      await this.#checkAllIfChanged([...this.#settledStates.keys()])
+      await this.#checkAllIfChanged([...this.#reportedStates.keys()])
     }))
   }
 
@@ -276,9 +276,9 @@ export class FileWatcher {
    * systems without birthtimes, where a new directory can have the same stats as the old one. Probing can disturb other
    * programs, so it is done only if a file is missing. Resolves to undefined if the probe is skipped or inconclusive.
    */
-  async #probeRoot(oldGuard: RootGuard | undefined): Promise<boolean | undefined> {
-    if (!oldGuard || this.#hasBirthTime || !this.deletionDetector.hasMissingFile) return undefined
-    return this.#rootGuard?.isSameAs(oldGuard)
+  async #probeRoot(oldWatcher: RootWatcher | undefined): Promise<boolean | undefined> {
+    if (!oldWatcher || this.#hasBirthTime || !this.deletionDetector.hasMissingFile) return undefined
+    return this.#rootWatcher?.isSameAs(oldWatcher)
   }
 
   /**
@@ -289,36 +289,36 @@ export class FileWatcher {
     // While closing, assume that it was replaced, because a pending file system event would arrive too late.
     if (this.#phase === 'closing') return true
     return (
-      this.#rootGuard?.hadEvent === true ||
-      (this.#mayHaveMissedEvents && WatchedTree.eventCount - this.#eventCountAtGuardStart >= burstThreshold)
+      this.#rootWatcher?.hadEvent === true ||
+      (this.#mayHaveMissedEvents && WatchedTree.eventCount - this.#eventCountAtWatchStart >= eventBurstThreshold)
     )
   }
 
   /** Replaces the root guard with a new one. Returns the previous guard, which the caller must close. */
-  #renewGuard(base: string): RootGuard | undefined {
-    const old = this.#rootGuard
+  #renewRootWatcher(base: string): RootWatcher | undefined {
+    const old = this.#rootWatcher
     const isNeeded = this.#options.mayProbe === true && process.platform === 'linux' && this.#phase !== 'closed'
-    this.#rootGuard = isNeeded ? new RootGuard(base) : undefined
-    this.#eventCountAtGuardStart = WatchedTree.eventCount
+    this.#rootWatcher = isNeeded ? new RootWatcher(base) : undefined
+    this.#eventCountAtWatchStart = WatchedTree.eventCount
     return old
   }
 
   get #mayHaveMissedEvents(): boolean {
-    return this.#hadBurst || this.#isInBurst
+    return this.#hadEventBurst || this.#isInEventBurst
   }
 
-  get #isInBurst(): boolean {
-    return WatchedTree.eventCount - this.#eventsAtLastPoll >= burstThreshold
+  get #isInEventBurst(): boolean {
+    return WatchedTree.eventCount - this.#eventsAtLastPoll >= eventBurstThreshold
   }
 
   #handleChange(name: string, isCertain: boolean): void {
     if (this.#phase === 'closed') return
     if (name === '') return void this.#refreshRoot({ mustScan: true, isSuspect: true })
-    const unsettled = this.#unsettledFiles.get(name)
+    const unsettled = this.#changingFiles.get(name)
     if (unsettled && isCertain) unsettled.changedAt = Date.now()
     if (unsettled) unsettled.isStale ||= isCertain
     // Known files are compared after the scan.
-    else if (isCertain || !this.#settledStates.has(name)) this.#startChecking(name, { isFound: !isCertain })
+    else if (isCertain || !this.#reportedStates.has(name)) this.#startChecking(name, { isFound: !isCertain })
   }
 
   async #checkAllIfChanged(names: readonly string[]): Promise<void> {
@@ -326,17 +326,17 @@ export class FileWatcher {
   }
 
   async #checkIfChanged(name: string): Promise<void> {
-    if (this.#unsettledFiles.has(name)) return
+    if (this.#changingFiles.has(name)) return
     const state = await this.#readState(name)
     const isLost = state?.isDirectory === true && !this.#tree.hasDir(name)
-    if (isLost || !isSameState(state, this.#settledStates.get(name))) this.scheduleCheck(name)
+    if (isLost || !isSameState(state, this.#reportedStates.get(name))) this.scheduleCheck(name)
   }
 
   #startChecking(name: string, { isFound = false, changedAt = Date.now() } = {}): void {
-    const unsettled: UnsettledFile = { state: null, checks: 0, changedAt, isStale: false, cancel: undefined }
-    this.#unsettledFiles.set(name, unsettled)
-    if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaitedNames.add(name)
-    void this.#checkUntilSettled(name, unsettled, isFound && this.#phase === 'opening')
+    const unsettled: ChangingFile = { state: null, checks: 0, changedAt, isStale: false, cancel: undefined }
+    this.#changingFiles.set(name, unsettled)
+    if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#pendingScanFiles.add(name)
+    void this.#checkUntilStable(name, unsettled, isFound && this.#phase === 'opening')
   }
 
   /**
@@ -344,20 +344,20 @@ export class FileWatcher {
    * scan (`trustsAge`), a file whose mtime is at least `settleMs` old is reported immediately. That isn't safe later,
    * because a file that is being truncated can be empty and still have its old mtime.
    */
-  async #checkUntilSettled(name: string, unsettled: UnsettledFile, trustsAge = false): Promise<void> {
+  async #checkUntilStable(name: string, unsettled: ChangingFile, trustsAge = false): Promise<void> {
     unsettled.isStale = false
     const state = await this.#readState(name)
-    if (this.#unsettledFiles.get(name) !== unsettled) return
+    if (this.#changingFiles.get(name) !== unsettled) return
     if (state?.isDirectory || this.#tree.hasDir(name)) await this.#rescanDir(name, state)
-    if (this.#unsettledFiles.get(name) !== unsettled) return
+    if (this.#changingFiles.get(name) !== unsettled) return
     const isOld = trustsAge && state !== undefined && Date.now() - state.time >= this.#settleMs
     const isQuiet = isOld || state?.isDirectory === true || isSameState(state, unsettled.state)
-    if (isQuiet && !unsettled.isStale) return this.#reportSettled(name, state, unsettled.changedAt)
+    if (isQuiet && !unsettled.isStale) return this.#reportStableFile(name, state, unsettled.changedAt)
     unsettled.state = state
-    if (++unsettled.checks > 1) this.#stopAwaiting(name)
-    if (unsettled.checks === checksUntilBusy) this.#reportBusy(name)
-    const waitMs = state && !state.isDirectory ? this.#settleMs : replaceWindowMs
-    unsettled.cancel = setLongTimeout(systemClock, waitMs, () => void this.#checkUntilSettled(name, unsettled))
+    if (++unsettled.checks > 1) this.#stopWaitingForFile(name)
+    if (unsettled.checks === maxChecksBeforeBusyError) this.#reportBusy(name)
+    const waitMs = state && !state.isDirectory ? this.#settleMs : deletionGraceMs
+    unsettled.cancel = setLongTimeout(systemClock, waitMs, () => void this.#checkUntilStable(name, unsettled))
   }
 
   /** Handles a name that is, or used to be, a directory. */
@@ -365,20 +365,20 @@ export class FileWatcher {
     const before = [...this.#tree.namesBelow(name)]
     if (state?.isDirectory) await this.#tree.scan(name)
     else this.#tree.unwatch(name)
-    await this.#checkAllIfChanged(before.filter((below) => this.#settledStates.has(below)))
+    await this.#checkAllIfChanged(before.filter((below) => this.#reportedStates.has(below)))
   }
 
-  #reportSettled(name: string, state: FileState | undefined, changedAt: number): void {
-    this.#unsettledFiles.delete(name)
-    this.#stopAwaiting(name)
+  #reportStableFile(name: string, state: FileState | undefined, changedAt: number): void {
+    this.#changingFiles.delete(name)
+    this.#stopWaitingForFile(name)
     if (!state && this.#filesAtClose.has(name)) return
-    if (state && (!state.isDirectory || this.#tree.links.has(name))) this.#settledStates.set(name, state)
-    else this.#settledStates.delete(name)
+    if (state && (!state.isDirectory || this.#tree.links.has(name))) this.#reportedStates.set(name, state)
+    else this.#reportedStates.delete(name)
     this.#options.onSettled(name, state ? undefined : changedAt)
   }
 
-  #stopAwaiting(name: string): void {
-    if (this.#awaitedNames.delete(name) && this.#awaitedNames.size === 0) this.#onAllSettled()
+  #stopWaitingForFile(name: string): void {
+    if (this.#pendingScanFiles.delete(name) && this.#pendingScanFiles.size === 0) this.#onAllSettled()
   }
 
   #reportBusy(name: string): void {

@@ -19,7 +19,7 @@ export const ListingStatus = {
 } as const
 
 /** Identifies one run of a {@link FileInput}. */
-export interface Origin {
+export interface InputOrigin {
   /** A hash of the `source` option. A `FileInput` replaces earlier ones that have the same value. */
   readonly source: string
   /** A hash of the input's path. */
@@ -29,7 +29,7 @@ export interface Origin {
 }
 
 /** Parses an origin from its string form. Returns undefined if it is malformed. */
-export function parseOrigin(text: string | undefined): Origin | undefined {
+export function parseOrigin(text: string | undefined): InputOrigin | undefined {
   const [, source, pathHash, since] = /^([^.]{12})\.([^.]{12})\.(\d{1,16})$/.exec(text ?? '') ?? []
   return source === undefined || pathHash === undefined ? undefined : { source, pathHash, since: Number(since) }
 }

@@ -12,7 +12,7 @@ const takeoverDelayMs = 2_000
  * On `close`, a file record that was published less than this long ago stays published for this much longer, because it
  * may not have reached other peers yet.
  */
-const lingerMs = 60_000
+const recordTtlAfterCloseMs = 60_000
 
 /** The callbacks that {@link PublisherElection} uses to learn about other peers. */
 export interface ElectionContext {
@@ -103,7 +103,7 @@ export class PublisherElection {
     for (const [name, { hash, at }] of [...this.#publishedVersions].sort(([, a], [, b]) => b.at - a.at)) {
       // Deletion records expire automatically.
       if (hash === '') continue
-      if (systemClock.now() - at < lingerMs) this.#republishWithShortTtl(name)
+      if (systemClock.now() - at < recordTtlAfterCloseMs) this.#republishWithShortTtl(name)
       else this.withdraw(name)
     }
   }
@@ -113,7 +113,7 @@ export class PublisherElection {
     const key = this.#keyPrefix + name
     const record = parseRecord(this.#peer.get(key))
     try {
-      if (record) this.#peer.set(key, record, Date.now() + lingerMs)
+      if (record) this.#peer.set(key, record, Date.now() + recordTtlAfterCloseMs)
     } catch (error) {
       if (isStoppedError(error)) throw error
     }

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { sharedMode, defaultFileMode, type FileOnDisk } from './shared-directory.js'
+import { toPublishedMode, defaultFileMode, type FileOnDisk } from './shared-directory.js'
 
 /**
  * The value stored under a shared file's key. If two peers publish the same filename, the record with the later `time`
@@ -82,14 +82,14 @@ export function parseRecord(value: unknown): FileRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const fields = value as Record<keyof SharedFile | 'deleted', unknown>
   const { data, time = 0, deleted, executable, mode, origin, modified, folders } = fields
-  if (!isTime(time)) return undefined
+  if (!isTimestamp(time)) return undefined
   if (deleted === true) return { deleted, time, ...pickAncestry(fields) }
   const metadata = {
     ...pickAncestry(fields),
-    ...(isTime(modified) && { modified }),
+    ...(isTimestamp(modified) && { modified }),
     ...(isListOf(folders, Number.isInteger) && { folders: folders.map((bits) => bits & 0o755) }),
     ...(typeof executable === 'boolean' && { executable }),
-    ...(typeof mode === 'number' && { mode: sharedMode(mode) }),
+    ...(typeof mode === 'number' && { mode: toPublishedMode(mode) }),
     ...(typeof origin === 'string' && origin.length <= maxIdLength && { origin }),
   }
   if (typeof data === 'string') return { data: Buffer.from(data), time, ...metadata }
@@ -98,14 +98,14 @@ export function parseRecord(value: unknown): FileRecord | undefined {
 
 /** Returns the `seen` and `replaced` fields, omitting any that are malformed. */
 export function pickAncestry({ seen, replaced }: { readonly seen?: unknown; readonly replaced?: unknown }): Ancestry {
-  const isLineage = typeof seen === 'object' && seen !== null && isListOf(Object.values(seen), isTime)
+  const isLineage = typeof seen === 'object' && seen !== null && isListOf(Object.values(seen), isTimestamp)
   return {
     ...(isLineage && { seen: seen as Lineage }),
     ...(typeof replaced === 'string' && replaced.length <= maxIdLength && { replaced }),
   }
 }
 
-function isTime(value: unknown): value is number {
+function isTimestamp(value: unknown): value is number {
   return Number.isSafeInteger(value) && Math.abs(value as number) <= maxTimestamp
 }
 

@@ -1,12 +1,12 @@
 import type { Notice } from '../gossip/effects.js'
 import { systemKey } from '../peer/names.js'
-import { listingKeyPrefix, ListingStatus, parseOrigin, type Origin } from './listing.js'
+import { listingKeyPrefix, ListingStatus, parseOrigin, type InputOrigin } from './listing.js'
 import { ancestorDirs } from './name.js'
 
 /** The list of file names that one run of a `FileInput` on another peer has published. */
 interface RemoteListing {
   readonly peer: string
-  readonly origin: Origin
+  readonly origin: InputOrigin
   isComplete: boolean
   readonly entries: Map<string, number>
   /** Maps the ID in each advertisement's key to the file name in its value. */
@@ -44,7 +44,7 @@ export class RemoteListings {
   }
 
   /** Applies a gossip notice if it concerns a listing. */
-  handleNotice(notice: Notice): void {
+  handleGossipEvent(notice: Notice): void {
     if ((notice.kind !== 'set' && notice.kind !== 'delete') || !notice.key.startsWith(this.#listingPrefix)) return
     const { peer } = notice
     const [origin, id] = notice.key.slice(this.#listingPrefix.length).split(' ')

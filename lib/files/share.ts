@@ -67,7 +67,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** @internal A receiver's trash. Undefined until it has been opened. */
   protected trash: Trash | undefined
   /** Files that couldn't be updated because the peer was stopped. They are updated when it restarts. */
-  readonly #pendingUntilStart = new Set<string>()
+  readonly #filesAwaitingPeerStart = new Set<string>()
   /** The error code of each file whose last update failed. */
   readonly #errorCodes = new Map<string, string | undefined>()
   /** Failed files that are queued for a retry. If the same error occurs, it isn't reported again. */
@@ -255,7 +255,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
       this.#blockedFiles.delete(name)
       if (this.#errorCodes.size === 0) this.#retryDelayMs = retryDelaysMs.first
     } catch (error) {
-      if (isStoppedError(error)) return void this.#pendingUntilStart.add(name)
+      if (isStoppedError(error)) return void this.#filesAwaitingPeerStart.add(name)
       const { code } = (error ?? {}) as NodeJS.ErrnoException
       const isKnown = isRetry && this.#errorCodes.get(name) === code
       if (code !== 'ERR_KEY') this.#retryLater(name, code)
@@ -308,8 +308,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     if (this.closed) return
     this.#hasOpened = true
     this.listen('start', () => {
-      for (const name of this.#pendingUntilStart) this.queue.add(name)
-      this.#pendingUntilStart.clear()
+      for (const name of this.#filesAwaitingPeerStart) this.queue.add(name)
+      this.#filesAwaitingPeerStart.clear()
     })
     await this.open()
   }
@@ -327,7 +327,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.#cancelRetry?.()
     await this.trash?.close()
     this.finish()
-    const [first, ...others] = [...this.#pendingUntilStart].filter((name) => !name.startsWith(taskPrefix))
+    const [first, ...others] = [...this.#filesAwaitingPeerStart].filter((name) => !name.startsWith(taskPrefix))
     if (first === undefined) return
     const what = `${JSON.stringify(first)}${others.length > 0 ? ` and ${others.length} more files` : ''}`
     const remedy = 'await close() before the peer stops'

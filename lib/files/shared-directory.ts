@@ -451,13 +451,13 @@ export function defaultFileMode(executable: boolean): number {
  * Returns the mode bits that are shared with other peers. The owner can always read a copy, and other users can never
  * write to it.
  */
-export function sharedMode(mode: number): number {
+export function toPublishedMode(mode: number): number {
   return (mode & 0o755) | 0o400
 }
 
 function permissionsOnDisk(bits: number): Permissions {
   const executable = isExecutable(bits)
-  const mode = sharedMode(bits)
+  const mode = toPublishedMode(bits)
   const isRestricted =
     process.platform !== 'win32' && (mode & defaultFileMode(executable)) !== defaultFileMode(executable)
   return { ...(executable && { executable }), ...(isRestricted && { mode }) }

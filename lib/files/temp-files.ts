@@ -7,7 +7,7 @@ import { tempFilePrefix } from './name.js'
 /** Matches the file name of a path returned by {@link tempPathIn}. */
 export const tempFilePattern = new RegExp(`^\\${tempFilePrefix}[\\w-]{12}$`)
 /** A temporary file newer than this may belong to a process that is still writing it. */
-const staleAfterMs = 60_000
+const staleTempFileAgeMs = 60_000
 
 /** Returns a unique temporary path in a directory. Watchers ignore such paths. */
 export function tempPathIn(dir: string): string {
@@ -18,6 +18,6 @@ export function tempPathIn(dir: string): string {
 export async function removeTempFile(path: string): Promise<void> {
   const stats = await lstat(path).catch(() => undefined)
   if (!stats) return
-  if (Date.now() - stats.ctimeMs > staleAfterMs) await unlink(path).catch(() => undefined)
-  else setTimeout(() => void removeTempFile(path), staleAfterMs).unref()
+  if (Date.now() - stats.ctimeMs > staleTempFileAgeMs) await unlink(path).catch(() => undefined)
+  else setTimeout(() => void removeTempFile(path), staleTempFileAgeMs).unref()
 }

@@ -21,7 +21,7 @@ const maxNameBytes = 230
 const copyNamePattern = /^(.+)~(\d{4}-\d\d-\d\dT\d\d)-(\d\d)-(\d\d\.\d{3}Z)$/s
 
 /** Describes the `FileOutput` or `FileSync` that a {@link Trash} belongs to. */
-export interface TrashOwner {
+export interface TrashDeps {
   /** The path to the shared directory. */
   readonly dir: string
   /** The path to the receiver's journal, or `''` if there is no state directory. */
@@ -54,7 +54,7 @@ interface TrashedFile {
  * descriptor.
  */
 export class Trash implements BackupStore {
-  readonly #owner: TrashOwner
+  readonly #deps: TrashDeps
   readonly #limits: TrashLimits
   /**
    * The trash directory's name without its random suffix. The suffix isn't recorded in the journal, because a web
@@ -73,19 +73,19 @@ export class Trash implements BackupStore {
   #operationQueue: Promise<unknown> = Promise.resolve()
 
   /** Enforces the limits until {@link close} is called. The trash directory is created when the first copy is saved. */
-  constructor(owner: TrashOwner, limits: TrashLimits) {
-    this.#owner = owner
+  constructor(deps: TrashDeps, limits: TrashLimits) {
+    this.#deps = deps
     this.#limits = limits
-    const { dir, journal } = owner
+    const { dir, journal } = deps
     const shortName = truncateToBytes(basename(dir), 60)
     this.#dirNamePrefix = `${journalPrefix}trash-${shortName}-${shortHash(basename(journal), 8)}-`
     this.#cancelSweeps = every(systemClock, Math.min(maxSweepIntervalMs, limits.maxAgeMS), () => this.#sweep())
     this.#sweep()
     if (journal === '' || !isInside(journal, dir)) return
-    owner.reporter.report({
+    deps.reporter.report({
       code: 'ERR_OPTION',
       subject: `trash inside ${dir}`,
-      cause: `the trash is ${describeExposure(dir)}`,
+      cause: `the trash is ${describeUnsafeLocation(dir)}`,
       remedy: 'set the stateDirectory option to a directory outside it, or set the trash option to false',
     })
   }
@@ -99,12 +99,12 @@ export class Trash implements BackupStore {
       const file = await openFile(path)
       if (file) await this.#copyToTrash(name, file).finally(() => file.close())
     } catch (error) {
-      if (isDiskFull(error)) return this.#warnNoRoomForCopy(name)
-      const { dir, saveElsewhere, reporter } = this.#owner
+      if (isDiskFull(error)) return this.#warnNoSpaceForCopy(name)
+      const { dir, saveElsewhere, reporter } = this.#deps
       const file = saveElsewhere && (await readStableFile(path, name, Infinity))
       const keptAt = file && (await saveElsewhere(name, file.data).catch(ignoreDiskFull))
       const effect = keptAt ? `are kept in ${dirname(keptAt)}, with no limit` : 'are not kept'
-      const risk = keptAt && isInside(keptAt, dir) ? `, so the copy is stored ${describeExposure(dir)}` : ''
+      const risk = keptAt && isInside(keptAt, dir) ? `, so the copy is stored ${describeUnsafeLocation(dir)}` : ''
       reporter.report({
         code: 'ERR_DENIED',
         subject: `trash ${(error as NodeJS.ErrnoException).code} ${dir}`,
@@ -139,7 +139,7 @@ export class Trash implements BackupStore {
     const root = this.#ensureTrashDir()
     // The original is about to be removed, so its space is treated as free.
     const freed = lstatSync(root).dev === dev ? bytes : 0
-    if (!(await this.#enqueue(() => this.#makeRoom(bytes, freed)))) return this.#warnNoRoomForCopy(name)
+    if (!(await this.#enqueue(() => this.#makeSpaceForCopy(bytes, freed)))) return this.#warnNoSpaceForCopy(name)
     const tempPath = tempPathIn(root)
     try {
       // The trash directory is private, so the copy can safely keep the original's mode, which it needs if it is
@@ -171,7 +171,7 @@ export class Trash implements BackupStore {
    * Evicts older copies to make room for a new one. Resolves to false if the new copy alone would use more than half of
    * the available disk space.
    */
-  async #makeRoom(bytes: number, freed: number): Promise<boolean> {
+  async #makeSpaceForCopy(bytes: number, freed: number): Promise<boolean> {
     const free = await this.#readFreeBytes()
     const half = (this.#totalBytes + free + freed) / 2
     if (bytes > half) await this.#shrinkTo(half)
@@ -181,7 +181,7 @@ export class Trash implements BackupStore {
 
   /** Evicts copies for a write that failed because the disk was full. Resolves to false if that wouldn't help. */
   async #freeSpaceFor(bytes: number): Promise<boolean> {
-    const { dir, journal } = this.#owner
+    const { dir, journal } = this.#deps
     const places = await Promise.all([dir, dirname(journal)].map((path) => stat(path).catch(() => undefined)))
     const free = await this.#readFreeBytes()
     if (this.#totalBytes === 0 || places[0]?.dev !== places[1]?.dev || this.#totalBytes + free < bytes) return false
@@ -206,8 +206,8 @@ export class Trash implements BackupStore {
    */
   #ensureTrashDir(): string {
     if (this.#root !== undefined && isTrustedDir(this.#root)) return this.#root
-    if (this.#owner.journal === '') throw new Error('there is no home directory')
-    const directory = dirname(this.#owner.journal)
+    if (this.#deps.journal === '') throw new Error('there is no home directory')
+    const directory = dirname(this.#deps.journal)
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     const [root = join(directory, this.#dirNamePrefix + randomBytes(12).toString('hex'))] = this.#findTrashDirs()
     mkdirSync(root, { recursive: true, mode: 0o700 })
@@ -221,8 +221,8 @@ export class Trash implements BackupStore {
    * and the limits apply to all of them combined.
    */
   #findTrashDirs(): string[] {
-    const directory = dirname(this.#owner.journal)
-    if (this.#owner.journal === '' || !existsSync(join(directory, sep))) return []
+    const directory = dirname(this.#deps.journal)
+    if (this.#deps.journal === '' || !existsSync(join(directory, sep))) return []
     const names = readdirSync(directory).filter((name) => name.startsWith(this.#dirNamePrefix))
     return names.map((name) => join(directory, name)).filter(isTrustedDir)
   }
@@ -271,7 +271,7 @@ export class Trash implements BackupStore {
 
   /** Resolves to the free space on the trash's disk in bytes, or Infinity if the file system doesn't report it. */
   async #readFreeBytes(): Promise<number> {
-    const stats = await statfs(dirname(this.#owner.journal)).catch(() => undefined)
+    const stats = await statfs(dirname(this.#deps.journal)).catch(() => undefined)
     if (!stats?.blocks) return Infinity
     // The block count is in units of `frsize`, which older Node.js versions don't provide. On virtiofs, `bsize` is far
     // larger.
@@ -303,7 +303,7 @@ export class Trash implements BackupStore {
   }
 
   #warnTooLarge(name: string, bytes: number): void {
-    const { dir, reporter } = this.#owner
+    const { dir, reporter } = this.#deps
     reporter.report({
       code: 'ERR_TOO_LARGE',
       subject: `trash size ${join(dir, name)}`,
@@ -313,12 +313,12 @@ export class Trash implements BackupStore {
     })
   }
 
-  #warnNoRoomForCopy(name: string): void {
+  #warnNoSpaceForCopy(name: string): void {
     this.#warnDiskFull('has no room for a copy', `the old contents of ${JSON.stringify(name)} are not kept`)
   }
 
   #warnDiskFull(effect: string, detail: string): void {
-    const { dir, reporter } = this.#owner
+    const { dir, reporter } = this.#deps
     reporter.report({
       code: 'ERR_TOO_LARGE',
       subject: `trash ${effect} ${dir}`,
@@ -329,7 +329,7 @@ export class Trash implements BackupStore {
   }
 
   #warnEvictionFailed(error: unknown): void {
-    const { dir, reporter } = this.#owner
+    const { dir, reporter } = this.#deps
     reporter.report({
       code: 'ERR_DENIED',
       subject: `trash bound ${dir}`,
@@ -422,6 +422,6 @@ function isInside(file: string, dir: string): boolean {
   return join(realPathOf(dirname(file)), sep).startsWith(join(realPathOf(dir), sep))
 }
 
-function describeExposure(dir: string): string {
+function describeUnsafeLocation(dir: string): string {
   return `inside the shared directory ${dir}, where a web server could publish deleted files`
 }

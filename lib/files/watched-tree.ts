@@ -12,7 +12,7 @@ import { journalPrefix, tempFilePrefix } from './name.js'
  * Matches the internal entries of a Kubernetes volume. The files are in a timestamped directory, `..data` links to that
  * directory, and each visible name links into `..data`.
  */
-const kubernetesInternalName = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
+const kubernetesInternalPattern = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
 
 /**
  * The number of directories checked per call to {@link WatchedTree.detectMounts}, so that its cost doesn't grow with
@@ -93,7 +93,7 @@ export class WatchedTree {
    * Whether a symlink is part of a Kubernetes volume. Other symlinks to directories aren't followed, because they could
    * form cycles.
    */
-  isVolumeLink(name: string): boolean {
+  isKubernetesLink(name: string): boolean {
     try {
       return this.followsLinks && readlinkSync(join(this.rootPath, name)) === `..data/${name}`
     } catch {
@@ -125,7 +125,7 @@ export class WatchedTree {
     }
     this.links.add(name)
     const target = await stat(path).catch(ignoreMissing)
-    return target?.isDirectory() && !this.isVolumeLink(name) ? own : target
+    return target?.isDirectory() && !this.isKubernetesLink(name) ? own : target
   }
 
   /**
@@ -230,7 +230,7 @@ export class WatchedTree {
   isIgnored(name: string): boolean {
     if (this.singleFileName !== undefined) return name !== this.singleFileName
     const isOwn = [tempFilePrefix, journalPrefix].some((prefix) => basename(name).startsWith(prefix))
-    return isOwn || (this.followsLinks && kubernetesInternalName.test(name))
+    return isOwn || (this.followsLinks && kubernetesInternalPattern.test(name))
   }
 
   #reportOnce(name: string, error: NodeJS.ErrnoException): void {

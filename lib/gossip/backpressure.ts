@@ -4,7 +4,8 @@ import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
 
 /** The advice in overload errors. It covers every kind of write, because they all share one send backlog. */
-export const backlogAdvice = "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
+export const overloadErrorHint =
+  "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
 
 type Sender = Pick<Components, 'broadcast' | 'flow'>
 
@@ -32,11 +33,11 @@ export class Backpressure {
     if (pending < this.#config.maxBacklogBytes) return
     this.#isSaturated = true
     this.rejectedWrites++
-    throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${backlogAdvice}`)
+    throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${overloadErrorHint}`)
   }
 
   /** Call this after a write. If it returns false, the writer should wait for the `drain` notice. */
-  hasRoom(sender: Sender | undefined): boolean {
+  canAcceptMore(sender: Sender | undefined): boolean {
     if (sender === undefined || sender.broadcast.pendingBytes < this.#getSendBudget(sender)) return true
     this.#isSaturated = true
     this.throttledWrites++
@@ -51,6 +52,6 @@ export class Backpressure {
   }
 
   #getSendBudget({ flow }: Sender): number {
-    return flow.backlogBudget(this.#config.sendBudgetBytes)
+    return flow.getBacklogLimit(this.#config.sendBudgetBytes)
   }
 }

@@ -40,8 +40,9 @@ export class Connections {
     if (how !== 'closed') seeds.onDialFailed(peer, now)
     const member = memberList.getByName(peer)
     if (member === undefined) return
-    if (how === 'refused' && member.state === 'dead' && leaveProtocol !== undefined) LivenessState.markRefused(member)
-    liveness.linkDown(member, how, now)
+    if (how === 'refused' && member.state === 'dead' && leaveProtocol !== undefined)
+      LivenessState.markConnectionRefused(member)
+    liveness.onConnectionDown(member, how, now)
   }
 
   /** Called when data sent over a connection has had no response for `ms`. */

@@ -77,11 +77,11 @@ export class EffectQueue {
     this.notify({ kind: 'rejected', from, reason, cause })
   }
 
-  link(names: readonly string[]): void {
+  setConnectedPeers(names: readonly string[]): void {
     this.#pendingEffects.links = names
   }
 
-  drop(name: string): void {
+  disconnect(name: string): void {
     this.#pendingEffects.drops.push(name)
   }
 

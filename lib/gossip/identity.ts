@@ -1,5 +1,5 @@
 import { hash32, mix32 } from '../common/pure/hash.js'
-import { crossings, thresholds } from '../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../common/pure/thresholds.js'
 
 /**
  * One incarnation of a peer. The name is the address that other peers dial. The incarnation increases with every start,
@@ -30,7 +30,7 @@ export function getIdentity(name: string, incarnation: number): Identity {
  */
 export function cacheIdentity(identity: Identity): void {
   if (cache.size >= thresholds.maxIdentities && !cache.has(identity.name)) {
-    crossings.maxIdentities++
+    thresholdHits.maxIdentities++
     cache.clear()
   }
   cache.set(identity.name, identity)
@@ -50,12 +50,12 @@ function createIdentity(name: string, incarnation: number): Identity {
 }
 
 const maxNameBytes = 300
-const octet = '(?:25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)'
-const label = '[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?'
+const octetPattern = '(?:25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)'
+const dnsLabel = '[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?'
 /**
  * Matches an IPv4 address or a DNS name. A DNS name's last label can't be numeric, or it would be parsed as an address.
  */
-const host = `${octet}(?:\\.${octet}){3}|(?:${label}\\.)*(?!(?:\\d+|0x[0-9a-f]*):)${label}`
+const host = `${octetPattern}(?:\\.${octetPattern}){3}|(?:${dnsLabel}\\.)*(?!(?:\\d+|0x[0-9a-f]*):)${dnsLabel}`
 /** Matches `host:port`. An IPv6 zone must be a number, because interface names mean nothing on other machines. */
 const namePattern = new RegExp(`^(?:\\[([0-9a-f:]+)(?:%[0-9a-f]+)?\\]|(${host})):(\\d{1,5})$`, 'i')
 

@@ -34,7 +34,7 @@ export class IdleMode {
     this.#nextOtherWake = wake
     // Anti-entropy exchanges and dials to former members don't set their own timers, so idle mode must end when one is
     // due.
-    this.#until = Math.min(wake, antiEntropy.nextExchange, formerMembers.nextDial)
+    this.#until = Math.min(wake, antiEntropy.nextExchangeAt, formerMembers.nextDialAt)
   }
 
   exit(): void {

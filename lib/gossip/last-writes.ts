@@ -12,7 +12,7 @@ export class LastWrites {
   #eventVersion = 0
   #losableVersion = 0
   #unsavedVersion = 0
-  #unsavedAt = 0
+  #unsavedWriteAt = 0
 
   /** Version of the last write of any kind, or 0 before the first. */
   get lastWriteVersion(): number {
@@ -55,7 +55,7 @@ export class LastWrites {
     this.#losableVersion = version
     if (this.areTablesSaved && kind === Kind.set && isMapOrCounter(key)) return
     this.#unsavedVersion = version
-    this.#unsavedAt = now
+    this.#unsavedWriteAt = now
   }
 
   /** Called when a new incarnation has renumbered the log, which now ends at `version`. */
@@ -72,7 +72,7 @@ export class LastWrites {
    */
   hasReachedMember({ replication, liveness, state }: Member): boolean {
     if (replication.ackedVersion >= this.#unsavedVersion) return true
-    return state === 'left' && liveness.stoppedAt >= this.#unsavedAt
+    return state === 'left' && liveness.stoppedAt >= this.#unsavedWriteAt
   }
 
   /** Called when a member is forgotten. If it had received the last writes, they are still treated as delivered. */

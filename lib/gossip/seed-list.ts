@@ -45,6 +45,6 @@ export class SeedList {
 
   /** Whether a hostname lookup or the seed function has yet to return its addresses. */
   set isLookingUp(isLookingUp: boolean) {
-    if (this.#runState.running !== undefined) this.#runState.running.joining.isLookingUp = isLookingUp
+    if (this.#runState.running !== undefined) this.#runState.running.joining.isResolvingSeeds = isLookingUp
   }
 }

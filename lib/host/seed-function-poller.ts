@@ -7,12 +7,12 @@ import type { SeedAddresses } from './seed-addresses.js'
 import { seedPollIntervalMs, initialRetryDelayMs } from './seed-lookups.js'
 
 /** A call to the seed function times out after this many polling intervals. */
-const timeoutIntervals = 6
+const callTimeoutInPolls = 6
 /**
  * This peer is reported as missing from `queue.peers()` only after this many consecutive calls, because the first calls
  * may happen before a dispatcher has registered it.
  */
-const minUnlistedCalls = 3
+const minCallsMissingSelf = 3
 /**
  * How long a process stays in `queue.peers()` without renewing its lease. If a process is killed and restarted at the
  * same address, it is listed twice for up to this long.
@@ -52,9 +52,9 @@ export class SeedFunctionPoller {
   /** The in-flight call to the seed function, with the number of polling intervals that it has been pending. */
   #pendingCall: { elapsedIntervals: number; isOutdated: boolean } | undefined
   /** The number of consecutive calls in which `queue.peers()` didn't include this peer. */
-  #unlistedCalls = 0
+  #callsMissingSelf = 0
   /** When `queue.peers()` started listing this peer's name more than once, or Infinity if it doesn't. */
-  #duplicateSince = Infinity
+  #listedTwiceSince = Infinity
   #hasFailed = false
   #hasSucceeded = false
   #isPollingStopped = false
@@ -70,11 +70,11 @@ export class SeedFunctionPoller {
 
   start(): void {
     this.#cancelTimer = this.#deps.clock.after(seedPollIntervalMs, () => this.start())
-    if (this.#pendingCall !== undefined && ++this.#pendingCall.elapsedIntervals < timeoutIntervals) return
+    if (this.#pendingCall !== undefined && ++this.#pendingCall.elapsedIntervals < callTimeoutInPolls) return
     const isOverdue = this.#pendingCall !== undefined
     void this.#poll()
     if (isOverdue)
-      this.#handleFailure(new Error(`no result within ${(timeoutIntervals * seedPollIntervalMs) / 1_000} s`))
+      this.#handleFailure(new Error(`no result within ${(callTimeoutInPolls * seedPollIntervalMs) / 1_000} s`))
   }
 
   /** Calls the function immediately, or as soon as the in-flight call has finished. */
@@ -121,11 +121,11 @@ export class SeedFunctionPoller {
     if (!Array.isArray(outcome)) return this.#handleFailure(outcome.error)
     this.#hasFailed = false
     const isUnlisted = hints.length > 0 && ![outcome, ...hints.map(({ peers }) => peers)].flat().includes(name)
-    this.#unlistedCalls = isUnlisted ? this.#unlistedCalls + 1 : 0
+    this.#callsMissingSelf = isUnlisted ? this.#callsMissingSelf + 1 : 0
     const isDuplicate = hints.some(({ peers }) => peers.indexOf(name) !== peers.lastIndexOf(name))
-    this.#duplicateSince = isDuplicate ? Math.min(this.#duplicateSince, clock.now()) : Infinity
-    if (this.#unlistedCalls >= minUnlistedCalls) this.result = 'unlisted'
-    else if (calledAt > this.#duplicateSince + queueLeaseMs) this.result = 'shared'
+    this.#listedTwiceSince = isDuplicate ? Math.min(this.#listedTwiceSince, clock.now()) : Infinity
+    if (this.#callsMissingSelf >= minCallsMissingSelf) this.result = 'unlisted'
+    else if (calledAt > this.#listedTwiceSince + queueLeaseMs) this.result = 'shared'
     else this.result = outcome.length + hints.length > 0 ? 'addresses' : 'empty'
     this.addresses = outcome.filter((address) => !seeds.isOwn(address, name))
     return this.#deps.onAddresses(this.addresses)
@@ -134,7 +134,7 @@ export class SeedFunctionPoller {
   #handleFailure(cause: unknown): void {
     if (this.isStopping) return
     this.result = 'failed'
-    this.#unlistedCalls = 0
+    this.#callsMissingSelf = 0
     if (this.#hasFailed) return
     this.#hasFailed = true
     this.#deps.onError(seedFunctionError(cause))

@@ -88,7 +88,7 @@ export class SeedLookups {
     this.#isPollingStopped = true
     this.#cancelTimer?.()
     for (const cancel of this.#unresolvedSeeds.values()) cancel?.()
-    this.#reportBusy()
+    this.#updateBusyState()
   }
 
   stop(): void {
@@ -96,7 +96,7 @@ export class SeedLookups {
     this.stopPolling()
   }
 
-  #reportBusy(): void {
+  #updateBusyState(): void {
     const isAwaited = (seed: string): boolean => !this.#isPollingStopped || this.#pendingSeeds.has(seed)
     if (!this.#isStopped) this.#deps.setBusy([...this.#unresolvedSeeds.keys()].some(isAwaited))
   }
@@ -108,7 +108,7 @@ export class SeedLookups {
     const isFirst = !this.#resolvedSeeds.has(seed) && !this.#unresolvedSeeds.has(seed)
     if (isFirst) this.#unresolvedSeeds.set(seed, undefined)
     this.#pendingSeeds.add(seed)
-    this.#reportBusy()
+    this.#updateBusyState()
     try {
       const hosts = (await transport.addressesOf?.(host)) ?? []
       addresses = hosts.map((each) => formatAddress(parseHost(each), port))
@@ -127,7 +127,7 @@ export class SeedLookups {
       const retry = (): void => void this.#lookUp(seed, host, port, 2 * retryDelayMs)
       this.#unresolvedSeeds.set(seed, clock.after(retryDelayMs, retry))
     }
-    this.#reportBusy()
+    this.#updateBusyState()
     if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
     // If this peer's name is a hostname, it doesn't know its own IP address. Any of these addresses may be its own, so

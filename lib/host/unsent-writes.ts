@@ -14,7 +14,7 @@ export class UnsentWrites {
    * For each peer, a function that checks whether the latest message with tracked writes is still queued in the
    * transport.
    */
-  readonly #isQueuedByPeer = new Map<string, () => boolean>()
+  readonly #queueChecksByPeer = new Map<string, () => boolean>()
   /** The version up to which the local log has been passed to the transport. */
   #sentVersion = 0
 
@@ -36,12 +36,12 @@ export class UnsentWrites {
     this.#prune()
     for (const { to, via } of sends) {
       const isQueued = this.#transport.unsent?.(to, via)
-      if (isQueued !== undefined) this.#isQueuedByPeer.set(to, isQueued)
+      if (isQueued !== undefined) this.#queueChecksByPeer.set(to, isQueued)
     }
   }
 
   removePeer(peer: string): void {
-    this.#isQueuedByPeer.delete(peer)
+    this.#queueChecksByPeer.delete(peer)
   }
 
   /** Returns a function that checks whether any write made so far is still unsent. Later writes are ignored. */
@@ -60,9 +60,9 @@ export class UnsentWrites {
    * Used on process exit. Returns a function to call after the transport's final flush, which checks whether writes
    * were lost.
    */
-  markForExit(): (isLogSent: boolean) => boolean {
+  createExitLossCheck(): (isLogSent: boolean) => boolean {
     this.#prune()
-    const waiting = [...this.#isQueuedByPeer]
+    const waiting = [...this.#queueChecksByPeer]
     const isPending = this.#sentVersion < this.#latestVersion()
     return (isLogSent) =>
       (isPending && !isLogSent) || waiting.some(([peer, isQueued]) => isQueued() || this.#transport.backlog(peer) > 0)
@@ -70,11 +70,11 @@ export class UnsentWrites {
 
   #pendingQueueChecks(): (() => boolean)[] {
     this.#prune()
-    return [...this.#isQueuedByPeer.values()]
+    return [...this.#queueChecksByPeer.values()]
   }
 
   #prune(): void {
-    for (const [peer, isQueued] of this.#isQueuedByPeer) {
+    for (const [peer, isQueued] of this.#queueChecksByPeer) {
       const state = isQueued() ? this.#view.peer(peer)?.state : undefined
       if (state !== 'alive' && state !== 'suspect') this.removePeer(peer)
     }

@@ -26,7 +26,7 @@ const securityPolicy = [
   "trusted-types 'none'",
 ].join('; ')
 
-interface PageFile {
+interface DashboardFile {
   readonly mediaType: string
   readonly bytes: Buffer
   readonly gzipped: Buffer
@@ -34,9 +34,9 @@ interface PageFile {
 
 /** Serves the dashboard's files, as built by Vite, from memory. */
 export class Dashboard {
-  readonly #files: ReadonlyMap<string, PageFile>
+  readonly #files: ReadonlyMap<string, DashboardFile>
 
-  private constructor(files: ReadonlyMap<string, PageFile>) {
+  private constructor(files: ReadonlyMap<string, DashboardFile>) {
     this.#files = files
   }
 
@@ -52,7 +52,7 @@ export class Dashboard {
     if (!built.has('index.html')) return undefined
     return new Dashboard(
       new Map(
-        [...built].flatMap(([name, bytes]): [string, PageFile][] => {
+        [...built].flatMap(([name, bytes]): [string, DashboardFile][] => {
           const mediaType = mediaTypes.get(extname(name))
           return mediaType === undefined ? [] : [[name, { mediaType, bytes, gzipped: gzipSync(bytes, { level: 9 }) }]]
         }),

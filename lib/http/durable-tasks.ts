@@ -64,7 +64,7 @@ export async function enqueueTask(work: Dispatcher, exchange: Exchange, name: st
 /**
  * Whether `token` could identify a job in this peer's queue, judging only by its format. False if there is no queue.
  */
-export function isQueueToken(work: Dispatcher, token: string): boolean {
+export function looksLikeJobId(work: Dispatcher, token: string): boolean {
   return work.hasQueue && /^[\w-]{24}$/.test(token)
 }
 
@@ -72,7 +72,7 @@ export function isQueueToken(work: Dispatcher, token: string): boolean {
  * Responds with the outcome of a stored job, with 202 if it is still pending, or with 404 if the queue doesn't know the
  * token.
  */
-export async function sendOutcome(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
+export async function sendJobOutcome(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
   const outcome = await work.peek(token)
   if (outcome === undefined) {
     if (!(await work.has(token))) throw unknownTaskError()

@@ -43,7 +43,7 @@ const timeoutCheckIntervalMs = 1_000
  * How long an idle connection stays open. This must exceed the idle timeout of load balancers, which defaults to 60 s.
  * If the peer closed the connection first, it could lose an in-flight request, and not every request is safe to retry.
  */
-const keepAliveMs = 75_000
+const keepAliveTimeoutMs = 75_000
 /** Maximum number of open connections. Each one can buffer `maxHeaderBytes` of headers plus a body. */
 const maxConnections = 512
 const maxHeaderBytes = 16_384
@@ -108,7 +108,7 @@ export class Gateway {
       headersTimeout: headersMs,
       requestTimeout: requestTimeoutMs,
       connectionsCheckingInterval,
-      keepAliveTimeout: keepAliveMs,
+      keepAliveTimeout: keepAliveTimeoutMs,
     }
     const respond = (request: IncomingMessage, response: ServerResponse): void =>
       void this.#handleRequest(request, response)

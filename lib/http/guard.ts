@@ -18,7 +18,7 @@ export interface GuardOptions {
   /** Canonical host names allowed in `Host`, in addition to loopback and the connection's local address. */
   readonly hosts: readonly string[]
   /** Canonical host names of proxies that serve the dashboard. They are allowed in `Origin`, with any port. */
-  readonly pages?: readonly string[]
+  readonly proxyHosts?: readonly string[]
   /** Whether the peer only listens on a loopback address. */
   readonly isLocal: boolean
 }
@@ -128,7 +128,7 @@ export class Guard {
    */
   #isProxyOrigin(origin: string): boolean {
     const name = parseHostHeader(/^https?:\/\/([^/]+)$/.exec(origin)?.[1])
-    return name !== undefined && !isLoopback(name) && this.#options.pages?.includes(name) === true
+    return name !== undefined && !isLoopback(name) && this.#options.proxyHosts?.includes(name) === true
   }
 
   #isValidToken(given: string | undefined): boolean {

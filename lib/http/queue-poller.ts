@@ -11,7 +11,7 @@ const minQueryIntervalMs = 1_000
  * Minimum delay before the next query, as a multiple of the previous query's duration. Queries can be expensive:
  * counting 20,000 dead letters keeps JetStream busy for 150 ms.
  */
-const cooldownFactor = 9
+const queryCooldownFactor = 9
 const maxCooldownMs = 10_000
 /** How long callers wait for the queue engine to respond. */
 const queryTimeoutMs = 1_000
@@ -56,7 +56,10 @@ export class QueuePoller<Info = QueueInfo> {
     const onResult = (counts: readonly Info[]): readonly Info[] => {
       const now = this.#clock.now()
       this.#isPending = false
-      this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(cooldownFactor * (now - startedAt), maxCooldownMs))
+      this.#nextQueryAt = Math.max(
+        this.#nextQueryAt,
+        now + Math.min(queryCooldownFactor * (now - startedAt), maxCooldownMs),
+      )
       // Cache the result for later callers, even if it arrived after the timeout.
       this.#latestResult = Promise.resolve(counts)
       return counts

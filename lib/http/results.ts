@@ -41,7 +41,7 @@ export class AsyncResults {
   }
 
   /** Stores the response for a finished task. */
-  settle(result: AsyncResult, status: number, text: string): void {
+  storeResponse(result: AsyncResult, status: number, text: string): void {
     const stored = this.#results.get(result.token)
     if (!stored) return
     stored.outcome = { status, text }

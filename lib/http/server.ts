@@ -13,7 +13,7 @@ import { workFamilies } from '../metrics/work.js'
 import type { HTTPService } from '../peer/serving/http.js'
 import { PortCloser } from '../peer/shutdown/port-closer.js'
 import type { PeerPort } from '../peer/port.js'
-import { type Dispatcher, createDispatcherForPort } from '../work/dispatcher.js'
+import { type Dispatcher, createDispatcherForPeerPort } from '../work/dispatcher.js'
 import { MessageRouter } from '../work/wire/message-router.js'
 import { getHostedApps } from './hosted.js'
 import { MemberView } from './member-view.js'
@@ -47,7 +47,7 @@ export interface HTTPServerOptions extends GuardOptions {
 }
 
 /** How long pending requests have to finish when the peer shuts down. */
-const shutdownLingerMs = 1_000
+const shutdownTimeoutMs = 1_000
 
 /** A peer's HTTP server, with its routes, live feed and metrics. It lasts for one incarnation. */
 export class HTTPServer implements HTTPService {
@@ -58,7 +58,7 @@ export class HTTPServer implements HTTPService {
   readonly #work: Dispatcher
   readonly #closing = new AbortController()
   /** The pending responses that a graceful shutdown waits for. */
-  readonly #awaitedOnShutdown = new WeakSet<ServerResponse>()
+  readonly #responsesToAwait = new WeakSet<ServerResponse>()
   #isDraining = false
 
   constructor(port: PeerPort, options: HTTPServerOptions) {
@@ -66,7 +66,7 @@ export class HTTPServer implements HTTPService {
     setMaxListeners(0, this.#closing.signal)
     const routes = getRouteTable(port)
     const ownGuard = new Guard(options)
-    this.#work = createDispatcherForPort(port)
+    this.#work = createDispatcherForPeerPort(port)
     this.#members = new MemberView(port)
     this.#cleanups.push(port.observe(this.#members))
     const queue = new QueuePoller(port.clock, this.#work)
@@ -74,8 +74,7 @@ export class HTTPServer implements HTTPService {
     this.#cleanups.push(
       startMetrics(port, queue),
       port.shutdown.add({
-        hasWorkOutsideHandlers: () =>
-          this.#gateway.pendingResponses().some((each) => this.#awaitedOnShutdown.has(each)),
+        hasWorkOutsideHandlers: () => this.#gateway.pendingResponses().some((each) => this.#responsesToAwait.has(each)),
       }),
       routes.add([
         ...pageRoutes({
@@ -119,8 +118,8 @@ export class HTTPServer implements HTTPService {
    */
   #onRouteStart(port: PeerPort, { method, responses }: Route, response: ServerResponse): void {
     if (method !== 'GET') PortCloser.of(port).onRequest()
-    else if (port.shutdown.isFinishing || responses?.[200]?.type === 'text/event-stream') return
-    this.#awaitedOnShutdown.add(response)
+    else if (port.shutdown.isStoppingLayers || responses?.[200]?.type === 'text/event-stream') return
+    this.#responsesToAwait.add(response)
   }
 
   accept(socket: Socket, head: Uint8Array): void {
@@ -159,7 +158,7 @@ export class HTTPServer implements HTTPService {
   async close(): Promise<void> {
     this.#closing.abort()
     this.#feed.close()
-    await this.#gateway.close(shutdownLingerMs)
+    await this.#gateway.close(shutdownTimeoutMs)
     await this.#work.stop()
     for (const off of this.#cleanups) off()
   }

@@ -12,7 +12,7 @@ const estimatedShareBytes = entryOverheadBytes + 24
  * The fraction of `maxSharedBytes` that surplus counter shares may use before a warning is reported. It is low so that
  * the warning comes early, because existing shares can't be merged without downtime.
  */
-const warningFraction = 1 / 5
+const shareWarningThreshold = 1 / 5
 /**
  * How long to delay the growth check. A counter share can arrive before the peer that wrote it is known, so the member
  * list needs time to catch up.
@@ -51,7 +51,7 @@ export class CounterGrowthMonitor {
    * never decreases, because an ID that is being handed from one peer to another would be missing from the current
    * count.
    */
-  #expectedShares = 1
+  #expectedSharesPerCounter = 1
   #isRunning = false
   #cancelTimer: (() => void) | undefined
   #warnedAt = -Infinity
@@ -95,7 +95,7 @@ export class CounterGrowthMonitor {
 
   #updateExpectedShares(): void {
     const { tables, view } = this.#deps.gossip
-    this.#expectedShares = Math.max(this.#expectedShares, tables.peakPeerCount, view.liveWriterIds)
+    this.#expectedSharesPerCounter = Math.max(this.#expectedSharesPerCounter, tables.peakPeerCount, view.liveWriterIds)
   }
 
   /**
@@ -125,10 +125,11 @@ export class CounterGrowthMonitor {
     const { valueBytes, limitBytes } = tables.stats
     // If every restart adds shares to the `persistShared` directory, warn regardless of the cluster's size, because the
     // process may never run long enough to learn how many peers there are.
-    const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedBeforeJoin)
+    const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedIdBeforeJoin)
     // Peers that never increment a counter make `#expectedShares` too high, so ignore it once half of `maxSharedBytes`
     // is used.
-    const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#hasTooManyShares(this.#expectedShares))
+    const isGrowing =
+      view.hasJoined && (2 * valueBytes >= limitBytes || this.#hasTooManyShares(this.#expectedSharesPerCounter))
     if (!growsDisk && !isGrowing) return undefined
     return `counter shares use about ${this.#extraShareBytes(1)} of the ${limitBytes} bytes in maxSharedBytes`
   }
@@ -141,13 +142,13 @@ export class CounterGrowthMonitor {
         remedy: `enable the counterHandoff option, or raise maxSharedBytes; ${cleanupAdvice}`,
       }
     }
-    if (writerIds.hasCreatedBeforeJoin) {
+    if (writerIds.hasCreatedIdBeforeJoin) {
       return {
         cause: `${usage}, probably because processes call add() before they have joined, as this one did`,
         remedy: `counterHandoff only works if you await joined() before the first add(); ${cleanupAdvice}`,
       }
     }
-    const count = this.#expectedShares
+    const count = this.#expectedSharesPerCounter
     if (this.#oversizedCounter === undefined && !this.#hasTooManyShares(count)) {
       return {
         cause: `${usage}, and even with counterHandoff, a counter can need one per peer (up to ${count} so far)`,
@@ -173,6 +174,6 @@ export class CounterGrowthMonitor {
   }
 
   #hasTooManyShares(expectedShares: number): boolean {
-    return this.#extraShareBytes(expectedShares) >= warningFraction * this.#deps.gossip.tables.stats.limitBytes
+    return this.#extraShareBytes(expectedShares) >= shareWarningThreshold * this.#deps.gossip.tables.stats.limitBytes
   }
 }

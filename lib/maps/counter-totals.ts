@@ -1,5 +1,5 @@
 import { decodeValue } from '../common/codec/values.js'
-import { crossings, thresholds } from '../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../common/pure/thresholds.js'
 import { recordHeaderBytes } from '../gossip/tables/record.js'
 import { State, type Table } from '../gossip/tables/table.js'
 import type { RecordRange } from '../gossip/tables/winner.js'
@@ -32,7 +32,7 @@ export class CounterTotals {
       // Start a running sum once the table has too many rows to scan on each read. That includes the rows of deleted
       // shares.
       if (table.rowCount <= thresholds.maxSummedShares) return
-      crossings.maxSummedShares++
+      thresholdHits.maxSummedShares++
       return void this.#runningSums.set(table, sumShares(table))
     }
     if (previous !== undefined) sum.add(-decodeShare(previous.source.subarray(previous.start, previous.end)))

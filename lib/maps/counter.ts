@@ -3,7 +3,7 @@ import { invalidArgument } from '../common/arguments.js'
 import { recordHeaderBytes } from '../gossip/tables/record.js'
 import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
-import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
+import { patchListenerMethods, type Handle, type HandleCache } from './handles.js'
 import { defineInspect } from './printing.js'
 import { shareAt, maxShareBytes, maxShares } from './counter-totals.js'
 import type { SharedTables } from './shared-tables.js'
@@ -33,7 +33,7 @@ export class Counter extends EventEmitter<CounterEvents> {
   #isEmitScheduled = false
 
   static {
-    afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
+    patchListenerMethods(this.prototype, (handle) => handle.#handles.updateRetention(handle))
     defineInspect(this.prototype, (counter) =>
       #table in counter ? { kind: 'Counter', name: counter.name, value: counter.value } : undefined,
     )

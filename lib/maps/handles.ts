@@ -75,7 +75,7 @@ const listenerMethods = [
  * Patches an emitter class so that `onChange` is called whenever an instance's listeners change. Listening for the
  * `newListener` event wouldn't work, because `removeAllListeners()` removes that listener too.
  */
-export function afterListenerChange<T extends Handle>(prototype: T, onChange: (handle: T) => void): void {
+export function patchListenerMethods<T extends Handle>(prototype: T, onChange: (handle: T) => void): void {
   for (const method of listenerMethods) {
     function value(this: T, ...values: unknown[]): T {
       Reflect.apply(EventEmitter.prototype[method], this, values)

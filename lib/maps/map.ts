@@ -14,7 +14,7 @@ import { type Stream, streamOptions, type StreamOptions } from '../peer/events/s
 import { stampBytes } from '../peer/hybrid-logical-clock.js'
 import { compilePattern } from '../peer/events/topics.js'
 import { encodeValue } from '../common/codec/values.js'
-import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
+import { patchListenerMethods, type Handle, type HandleCache } from './handles.js'
 import { defineInspect } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 
@@ -55,7 +55,7 @@ export interface SharedMapEvents<V = unknown> {
  * The part of `maxValueBytes` that is reserved for a value's flags and its writer's name. They need that space when the
  * value is copied to another peer's log for compatibility with release 1.1.0.
  */
-const copyOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
+const legacyRecordOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
 
 /**
  * A map shared by all peers in a cluster. Any peer can write to it, and reads come from a local copy without a network
@@ -80,7 +80,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   #watchers: Set<(change: SharedChange<V>) => void> | undefined
 
   static {
-    afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
+    patchListenerMethods(this.prototype, (handle) => handle.#handles.updateRetention(handle))
     defineInspect(this.prototype, (map) =>
       #table in map ? { kind: 'SharedMap', name: map.name, size: map.size, entries: map.entries() } : undefined,
     )
@@ -288,7 +288,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   #encode(value: V): BorrowedBytes {
     return encodeValue(
       value,
-      Math.max(0, this.#sharedTables.peer.settings.maxValueBytes - copyOverheadBytes),
+      Math.max(0, this.#sharedTables.peer.settings.maxValueBytes - legacyRecordOverheadBytes),
       recordHeaderBytes,
     )
   }

@@ -5,7 +5,7 @@ import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
-import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
+import { patchListenerMethods, type Handle, type HandleCache } from './handles.js'
 import { defineInspect } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 import { disposable } from '../common/disposable.js'
@@ -63,10 +63,10 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
    * The cached value of `size`. It is recomputed after any {@link PeerSession} ends, because that can hide many names.
    */
   #cachedSize = 0
-  #cachedEndedSessions = -1
+  #cachedEndedSessionCount = -1
 
   static {
-    afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
+    patchListenerMethods(this.prototype, (handle) => handle.#handles.updateRetention(handle))
     defineInspect(this.prototype, (list) =>
       #entriesByName in list
         ? { kind: 'Presence', name: list.name, size: list.size, entries: list.#entriesForInspect(), wrapperDepth: 2 }
@@ -124,7 +124,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     if (!this.#isSizeCached) {
       this.#cachedSize = 0
       for (const name of this.#entriesByName.keys()) if (this.#hasVisibleEntry(name)) this.#cachedSize++
-      this.#cachedEndedSessions = this.#tracker.endedSessionCount
+      this.#cachedEndedSessionCount = this.#tracker.endedSessionCount
     }
     return this.#cachedSize
   }
@@ -175,7 +175,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   get #isSizeCached(): boolean {
-    return this.#cachedEndedSessions === this.#tracker.endedSessionCount
+    return this.#cachedEndedSessionCount === this.#tracker.endedSessionCount
   }
 
   #hasVisibleEntry(name: string): boolean {
@@ -257,7 +257,7 @@ export class PresenceTracker {
    * that reconnects doesn't require scanning its whole log.
    */
   readonly #keysByPeer = new Map<string, Set<string>>()
-  readonly #slices = new Slices()
+  readonly #timeSlicedTasks = new Slices()
   #cancelSlice: (() => void) | undefined
   #lastSequenceNumber = 0
 
@@ -309,7 +309,7 @@ export class PresenceTracker {
   stop(): void {
     for (const peer of this.#liveSessions.keys()) this.#endSession(peer)
     this.#keysByPeer.clear()
-    this.#slices.runToCompletion()
+    this.#timeSlicedTasks.runToCompletion()
     this.#cancelSlice?.()
     this.#cancelSlice = undefined
   }
@@ -333,7 +333,7 @@ export class PresenceTracker {
   #applyInOrder(peer: string, change: (session: PeerEntries) => void): void {
     const session = this.#liveSessions.get(peer)
     if (session === undefined) return
-    if (this.#slices.has(peer)) this.#slices.add(() => change(session), peer)
+    if (this.#timeSlicedTasks.has(peer)) this.#timeSlicedTasks.add(() => change(session), peer)
     else change(session)
   }
 
@@ -380,13 +380,13 @@ export class PresenceTracker {
   }
 
   #enqueueTask(steps: Steps, peer: string): void {
-    this.#slices.add(steps, peer)
+    this.#timeSlicedTasks.add(steps, peer)
     this.#cancelSlice ??= this.#deps.after(0, this.#runSlice)
   }
 
   readonly #runSlice = (): void => {
-    const wasIdle = this.#slices.isIdle
-    this.#slices.run()
+    const wasIdle = this.#timeSlicedTasks.isIdle
+    this.#timeSlicedTasks.run()
     // Run once more after the last task has finished. That idle run resets the step budget, so that the next task can
     // start immediately.
     this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)

@@ -17,7 +17,7 @@ import { SharedTables, type SharedDataDeps } from './shared-tables.js'
  * The cost of reading a counter, in the steps by which a streamed HTTP response is time-sliced. One step encodes one
  * piece of the response.
  */
-const stepsPerCounter = 48
+const counterReadCostSteps = 48
 
 /** A map or a presence list, with its number of keys. */
 export interface CollectionSize {
@@ -111,7 +111,7 @@ export class SharedRegistry implements PeerObserver {
     const tables = [...this.#store.ofKind('C')]
     for (const table of tables) {
       yield { name: table.name, value: this.tables.totals.get(table) }
-      for (let step = 0; step < stepsPerCounter; step++) yield
+      for (let step = 0; step < counterReadCostSteps; step++) yield
     }
   }
 

@@ -21,7 +21,7 @@ export class EventLoopMonitor {
    * The highest total delay reported so far. The total is derived from the mean, which drops when a timer fires early,
    * and Prometheus would treat a decrease as a counter reset.
    */
-  #reportedSum = 0
+  #reportedDelaySum = 0
 
   start(): void {
     this.#utilizationAtStart = performance.eventLoopUtilization()
@@ -68,14 +68,14 @@ export class EventLoopMonitor {
     const worst = (quantile: number): number =>
       Math.max(0, ...windows.map((window) => toDelaySeconds(window?.percentile(quantile * 100) ?? 0)))
     const count = (this.#previousWindow?.count ?? 0) + (this.#currentWindow?.count ?? 0)
-    this.#reportedSum = Math.max(
-      this.#reportedSum,
+    this.#reportedDelaySum = Math.max(
+      this.#reportedDelaySum,
       this.#pastDelaySum + totalDelaySeconds(this.#previousWindow) + totalDelaySeconds(this.#currentWindow),
     )
     return {
       quantiles: new Map(quantiles.map((quantile) => [quantile, worst(quantile)])),
       count: this.#pastSampleCount + count,
-      sum: this.#reportedSum,
+      sum: this.#reportedDelaySum,
     }
   }
 }

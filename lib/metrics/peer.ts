@@ -157,7 +157,7 @@ function networkFamilies(counters: Counters): Family[] {
       byLabel('reason', counters.rejections),
     ),
     counter('unknown_total', 'Messages and entries skipped because only a later release understands them.', [], () =>
-      unlabeled(counters.unknown),
+      unlabeled(counters.unknownKindCount),
     ),
     gauge('connections', 'TCP connections to peers, including those being opened.', [], () =>
       counters.connections === undefined ? [] : unlabeled(counters.connections),

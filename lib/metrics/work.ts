@@ -2,7 +2,7 @@ import { isSystemName } from '../peer/names.js'
 import { otherServicesLabel, type OutcomeCounts } from '../work/stats.js'
 import type { MessageRouter } from '../work/wire/message-router.js'
 import { counter, type Family, gauge, histogram, type Labels, unlabeled } from './families.js'
-import { callCodes, enqueueCodes, serveCodes, namesWithoutCounts, withZeros } from './zeros.js'
+import { callErrorCodes, enqueueErrorCodes, workerErrorCodes, namesWithoutCounts, withZeroCounts } from './zeros.js'
 
 /**
  * Maximum number of services that get their own label value, as in {@link OutcomeCounts}. The rest are grouped under
@@ -19,7 +19,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'calls_total',
       'Finished calls from this peer, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomeSamples(called(), callCodes),
+      () => outcomeSamples(called(), callErrorCodes),
     ),
     histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () =>
       durationSamples(called()),
@@ -41,7 +41,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'serves_total',
       'Calls to this peer that finished or were rejected, by outcome.',
       ['service', 'outcome'],
-      () => outcomeSamples(served(), serveCodes, listServedServices(router())),
+      () => outcomeSamples(served(), workerErrorCodes, listServedServices(router())),
     ),
     counter('pushes_dropped_total', 'Pushes that this peer accepted but never started.', [], () =>
       unlabeled(router()?.server.counts.dropped ?? 0),
@@ -60,7 +60,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'enqueues_total',
       'Jobs that this peer enqueued, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomeSamples(router()?.durable?.producer.enqueueOutcomes.services ?? new Map(), enqueueCodes),
+      () => outcomeSamples(router()?.durable?.producer.enqueueOutcomes.services ?? new Map(), enqueueErrorCodes),
     ),
     gauge('serve_held_bytes', 'Input bytes of calls that are waiting or being received.', [], () =>
       unlabeled(router()?.server.counts.heldBytes ?? 0),
@@ -85,7 +85,7 @@ function* outcomeSamples(
   for (const service of [...services.keys(), ...namesWithoutCounts(services, expected, maxServiceLabels)]) {
     const { ok = 0, failed = [] } = services.get(service) ?? {}
     yield [{ service, outcome: 'ok' }, ok]
-    for (const [outcome, count] of withZeros(failed, codes)) yield [{ service, outcome }, count]
+    for (const [outcome, count] of withZeroCounts(failed, codes)) yield [{ service, outcome }, count]
   }
 }
 

@@ -7,18 +7,18 @@ import type { LossKind } from '../common/warnings.js'
 import { otherServicesLabel } from '../work/stats.js'
 
 /** The error codes for invalid arguments. These errors are thrown before a call is counted, so they need no series. */
-const argumentCodes: ReadonlySet<ErrorCode> = new Set(['ERR_PORT', 'ERR_ADDRESS', 'ERR_KEY', 'ERR_OPTION'])
+const argumentErrorCodes: ReadonlySet<ErrorCode> = new Set(['ERR_PORT', 'ERR_ADDRESS', 'ERR_KEY', 'ERR_OPTION'])
 
 /** The codes with which a call can fail. */
-export const callCodes = errorCodes.filter((code) => !argumentCodes.has(code))
+export const callErrorCodes = errorCodes.filter((code) => !argumentErrorCodes.has(code))
 
 /** The error codes with which a worker can finish or reject a call. The excluded codes only arise at the caller. */
-export const serveCodes = callCodes.filter(
+export const workerErrorCodes = callErrorCodes.filter(
   (code) => !['ERR_OVERLOAD', 'ERR_STOPPED', 'ERR_ABORTED', 'ERR_QUEUE'].includes(code),
 )
 
 /** The codes with which `enqueue` can fail. */
-export const enqueueCodes: readonly ErrorCode[] = [
+export const enqueueErrorCodes: readonly ErrorCode[] = [
   'ERR_VALUE',
   'ERR_OPTION',
   'ERR_TOO_LARGE',
@@ -28,11 +28,11 @@ export const enqueueCodes: readonly ErrorCode[] = [
 ]
 
 /** The error codes that can occur for each kind of lost item in `telepathine_losses_total`. */
-export const lossCodes: Readonly<Record<LossKind, readonly ErrorCode[]>> = {
+export const errorCodesByLossKind: Readonly<Record<LossKind, readonly ErrorCode[]>> = {
   writes: ['ERR_STOPPED', 'ERR_TIMEOUT'],
   requests: ['ERR_STOPPED'],
   calls: ['ERR_STOPPED', 'ERR_TIMEOUT'],
-  pushes: callCodes,
+  pushes: callErrorCodes,
   jobs: ['ERR_STOPPED', 'ERR_TIMEOUT', 'ERR_QUEUE'],
   dead_letters: ['ERR_VALUE', 'ERR_TIMEOUT', 'ERR_ABORTED', 'ERR_DENIED', 'ERR_PEER_LOST', 'ERR_HANDLER'],
   predecessors: ['ERR_OPTION'],
@@ -44,7 +44,7 @@ export const lossCodes: Readonly<Record<LossKind, readonly ErrorCode[]>> = {
 }
 
 /** Adds a count of 0 for each expected name that has none. */
-export function withZeros(
+export function withZeroCounts(
   counts: Iterable<readonly [string, number]>,
   expected: readonly string[],
 ): Map<string, number> {

@@ -15,7 +15,7 @@ import { OfferedFile } from './offered-file.js'
 import { checkFunction, createSnakeCaseReader } from './options.js'
 
 /** The name of the service through which receivers download a file from its sender. */
-const readServiceName = 'nanite file'
+const downloadServiceName = 'nanite file'
 /**
  * `maxConcurrentSends` limits the files that an agent sends concurrently. `maxConcurrentReceives` limits those received
  * per subscription.
@@ -206,7 +206,7 @@ export class FileExchange {
       this.#offeredFiles.set(id, file)
       this.#serveOfferedFiles()
       const { bytes } = file
-      const offer: FileOffer = { id, bytes, destination, meta: meta.decode(), mode: privateMode(file.mode) }
+      const offer: FileOffer = { id, bytes, destination, meta: meta.decode(), mode: toRestrictedCopyMode(file.mode) }
       const { results, errors, missing } = await this.#dispatcher
         .gather(service, offer, { ttl: timeout, allowEmpty: true })
         .result()
@@ -222,7 +222,7 @@ export class FileExchange {
   /** Serves the offered files to their receivers. */
   #serveOfferedFiles(): void {
     if (this.#isServing) return
-    this.#dispatcher.serve(readServiceName, (id: unknown) => {
+    this.#dispatcher.serve(downloadServiceName, (id: unknown) => {
       const file = typeof id === 'string' ? this.#offeredFiles.get(id) : undefined
       if (file !== undefined) return file.chunks()
       throw new TelepathineError('ERR_KEY', 'this file is not being offered')
@@ -234,7 +234,7 @@ export class FileExchange {
     await this.#waitForSender(from, signal)
     const chunks: Uint8Array[] = []
     let remaining = bytes
-    for await (const chunk of this.#dispatcher.stream(readServiceName, id, { target: from, signal })) {
+    for await (const chunk of this.#dispatcher.stream(downloadServiceName, id, { target: from, signal })) {
       if (!(chunk instanceof Uint8Array) || chunk.length === 0 || chunk.length > remaining) break
       chunks.push(chunk)
       remaining -= chunk.length
@@ -249,9 +249,9 @@ export class FileExchange {
    */
   async #waitForSender(from: string, signal: AbortSignal): Promise<void> {
     for (;;) {
-      const senders = this.#dispatcher.workers(readServiceName)
+      const senders = this.#dispatcher.workers(downloadServiceName)
       if (senders.some(({ peer }) => peer === from)) return
-      await this.#dispatcher.waitFor(readServiceName, { count: senders.length + 1, signal })
+      await this.#dispatcher.waitFor(downloadServiceName, { count: senders.length + 1, signal })
     }
   }
 
@@ -262,7 +262,7 @@ export class FileExchange {
       throw new TelepathineError('ERR_VALUE', 'not a file offer')
     }
     this.#checkSize(bytes as number)
-    const mode = privateMode(offer.mode)
+    const mode = toRestrictedCopyMode(offer.mode)
     return { id, bytes: bytes as number, destination: checkDestination(destination), meta, mode }
   }
 
@@ -292,7 +292,7 @@ function checkDestination(destination: unknown): string {
  * Returns the mode for copies of a file that isn't readable by all users, or undefined for any other file. Copies are
  * never executable.
  */
-function privateMode(mode: unknown): number | undefined {
+function toRestrictedCopyMode(mode: unknown): number | undefined {
   return typeof mode === 'number' && (mode & 0o044) !== 0o044 ? (mode & 0o644) | 0o400 : undefined
 }
 

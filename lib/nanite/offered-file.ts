@@ -52,7 +52,7 @@ export class OfferedFile {
       hash.update(chunk)
       yield chunk
     }
-    if (hash.digest('hex') !== this.#checksum) throw changedError()
+    if (hash.digest('hex') !== this.#checksum) throw fileChangedError()
   }
 
   close(): Promise<void> {
@@ -64,12 +64,12 @@ async function* readChunks(handle: FileHandle, bytes: number): AsyncGenerator<Bu
   for (let at = 0; at < bytes;) {
     const chunk = Buffer.allocUnsafe(Math.min(chunkBytes, bytes - at))
     const { bytesRead } = await handle.read(chunk, 0, chunk.length, at)
-    if (bytesRead === 0) throw changedError()
+    if (bytesRead === 0) throw fileChangedError()
     at += bytesRead
     yield chunk.subarray(0, bytesRead)
   }
 }
 
-function changedError(): TelepathineError {
+function fileChangedError(): TelepathineError {
   return new TelepathineError('ERR_BUSY', 'the file changed while it was being sent')
 }

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import type { RejectionReason } from '../common/pure/rejection-cause.js'
 import { formatAddress, remoteHost } from './address/address.js'
 import type { AddressBook, Destination } from './address/address-book.js'
-import { type Seal, sealOverheadBytes } from './auth/seal.js'
+import { type DatagramCipher, encryptionOverheadBytes } from './auth/seal.js'
 import type { Traffic, TransportHandlers } from './transport.js'
 
 /** Requested size of the kernel's buffers. Datagrams wait there while the process is busy. */
@@ -16,7 +16,7 @@ export interface DatagramOptions {
   /** Maximum size of a datagram before encryption. */
   readonly maxDatagramBytes: number
   /** Encrypts and decrypts all datagrams if the cluster has a network key. */
-  readonly seal: Seal | undefined
+  readonly seal: DatagramCipher | undefined
   readonly addresses: AddressBook
   readonly traffic: Traffic
 }
@@ -102,7 +102,7 @@ export class DatagramSocket {
   /** Returns the message in a datagram, or the reason for rejecting it. */
   #decodeDatagram(bytes: Uint8Array): Uint8Array | RejectionReason {
     const { seal, maxDatagramBytes } = this.#options
-    const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : sealOverheadBytes) + sizeToleranceBytes
+    const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : encryptionOverheadBytes) + sizeToleranceBytes
     if (bytes.length > maxBytes) {
       return { cause: 'size', reason: `datagram of ${bytes.length} bytes, more than ${maxDatagramBytes}` }
     }

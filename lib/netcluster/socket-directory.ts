@@ -12,8 +12,8 @@ import { defaultSocketDir } from './names.js'
  * The age at which the socket directory's lock is assumed to belong to a dead process. Opening the sockets takes far
  * less time than this.
  */
-const staleLockMs = 10_000
-const lockRetryMs = 20
+const staleLockAgeMs = 10_000
+const lockRetryDelayMs = 20
 
 /**
  * The directory that contains a server's sockets. Anyone with access to it can access the server, so it must belong to
@@ -142,13 +142,13 @@ async function acquireLock(lock: string): Promise<void> {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
     }
     const stats = await stat(lock).catch(() => undefined)
-    if (stats !== undefined && Date.now() - stats.mtimeMs > staleLockMs) {
+    if (stats !== undefined && Date.now() - stats.mtimeMs > staleLockAgeMs) {
       const stalePath = `${lock}.${process.pid}`
       await rename(lock, stalePath)
         .then(() => rmdir(stalePath))
         .catch(() => undefined)
     } else {
-      await sleep(lockRetryMs)
+      await sleep(lockRetryDelayMs)
     }
   }
 }

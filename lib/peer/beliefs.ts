@@ -162,7 +162,7 @@ export class Beliefs {
    * Handles a remote value that wasn't stored because it exceeds a local size limit. If the local value is older, it is
    * deleted, because it would otherwise appear to be current.
    */
-  onValueOmitted(key: string, head: Uint8Array): void {
+  onOversizedValue(key: string, head: Uint8Array): void {
     const known = this.getLocalTimestamp(key)
     if (known === 0 || head.length < stampBytes || known >= readTimestamp(head)) return
     const { gossip, clock } = this.#deps

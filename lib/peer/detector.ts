@@ -1,5 +1,5 @@
 import { OptionReader } from '../common/options.js'
-import { PhiAccrualDetector as Detector, type PhiAccrualOptions } from '../gossip/membership/phi.js'
+import { BasePhiDetector as Detector, type PhiAccrualOptions } from '../gossip/membership/phi.js'
 
 const detectorOptions = new OptionReader<PhiAccrualOptions>(
   ['firstIntervalMs', 'minDeviationMs', 'acceptablePauseMs', 'maxIntervalMs', 'windowSize'],

@@ -25,14 +25,14 @@ const maxSkewTicks = 24 * 3_600_000 * ticksPerMs
  * The largest timestamp taken from the wall clock, which is reached in 2109. The other half of the 53-bit range is left
  * for logical increments.
  */
-const maxWallStamp = 2 ** 52
+const maxWallClockTimestamp = 2 ** 52
 /** Timestamps up to this value are reserved for default values in shared maps, one for each millisecond until 2109. */
-const maxDefaultStamp = maxWallStamp / ticksPerMs
+const maxSetDefaultTimestamp = maxWallClockTimestamp / ticksPerMs
 
 /** One peer's hybrid logical clock. */
 export class HybridLogicalClock {
   readonly #wallClock: () => number
-  #lastStamp = 0
+  #lastTimestamp = 0
   /**
    * Remote timestamps below this value skip the clock skew check, because they are within a millisecond of one that has
    * passed it.
@@ -49,16 +49,16 @@ export class HybridLogicalClock {
    * `known`, the timestamp of the value being replaced. `known` never advances the clock, however far ahead it is.
    */
   write(bytes: BorrowedBytes, known = 0): void {
-    writeTimestamp(bytes, Math.max(this.#nextStamp(), known + 1))
+    writeTimestamp(bytes, Math.max(this.#nextTimestamp(), known + 1))
   }
 
   /**
    * Returns the next timestamp for a write to a shared table. It exceeds the timestamps of all default values, even on
    * a machine whose clock starts in 1970.
    */
-  nextShared(): number {
-    const stamp = this.#nextStamp()
-    return Math.max(stamp, maxDefaultStamp + Math.ceil(stamp / 2))
+  nextTableTimestamp(): number {
+    const stamp = this.#nextTimestamp()
+    return Math.max(stamp, maxSetDefaultTimestamp + Math.ceil(stamp / 2))
   }
 
   /**
@@ -66,23 +66,23 @@ export class HybridLogicalClock {
    * default wins.
    */
   stampForDefault(): number {
-    return Math.max(1, maxDefaultStamp - Math.max(0, Math.floor(this.#wallClock())))
+    return Math.max(1, maxSetDefaultTimestamp - Math.max(0, Math.floor(this.#wallClock())))
   }
 
-  #nextStamp(): number {
-    const wall = Math.min(maxWallStamp, Math.floor(this.#wallClock() * ticksPerMs))
-    return (this.#lastStamp = Math.max(this.#lastStamp + 1, wall))
+  #nextTimestamp(): number {
+    const wall = Math.min(maxWallClockTimestamp, Math.floor(this.#wallClock() * ticksPerMs))
+    return (this.#lastTimestamp = Math.max(this.#lastTimestamp + 1, wall))
   }
 
   /** Advances the clock to the timestamp of a value from another peer. */
   observe(bytes: Uint8Array): void {
     const stamp = (writeTimeMs(bytes) ?? 0) * ticksPerMs
-    if (stamp <= this.#lastStamp) return
+    if (stamp <= this.#lastTimestamp) return
     if (stamp >= this.#skewCheckedUntil) {
       if (stamp >= this.#wallClock() * ticksPerMs + maxSkewTicks) return
       this.#skewCheckedUntil = stamp + ticksPerMs
     }
-    this.#lastStamp = stamp
+    this.#lastTimestamp = stamp
   }
 }
 

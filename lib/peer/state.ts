@@ -90,7 +90,7 @@ export class ClusterState {
   read(peer: string, key: string): unknown {
     const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
-    return found && this.#decodeStamped(peer, found.value)
+    return found && this.#decodeTimestampedValue(peer, found.value)
   }
 
   /** Returns the entry for a peer's key. Its value is decoded only if it is no larger than `maxBytes`. */
@@ -103,7 +103,7 @@ export class ClusterState {
     // A log may start with an internal entry that announces the peer's capabilities. Don't count it, so that the first
     // key has version 1.
     const counted = view.hasAnnounced(peer) ? version - 1 : version
-    const decoded = bytes > maxBytes ? undefined : this.#decodeStamped(peer, value)
+    const decoded = bytes > maxBytes ? undefined : this.#decodeTimestampedValue(peer, value)
     return { value: decoded, bytes, version: counted, expiresAt: this.toUnixTime(deadline) }
   }
 
@@ -125,7 +125,7 @@ export class ClusterState {
     return deadline === undefined ? undefined : Math.round(clock.wall() + deadline - clock.now())
   }
 
-  #decodeStamped(peer: string, bytes: Uint8Array): unknown {
+  #decodeTimestampedValue(peer: string, bytes: Uint8Array): unknown {
     const value = this.decode(peer, bytes, stampBytes)
     return value === undecodable ? undefined : value
   }

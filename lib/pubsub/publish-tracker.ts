@@ -4,7 +4,7 @@ import { awaited } from '../common/time/clock.js'
 import type { PeerPort } from '../peer/port.js'
 
 /** The maximum time that `publish` waits for its message to be sent. */
-const maxWaitMs = 5_000
+const publishTimeoutMs = 5_000
 const pollIntervalMs = 2
 
 /** The messages published in one event loop iteration. */
@@ -52,7 +52,7 @@ export class PublishTracker {
         this.#currentBatch = undefined
         for (const each of steps) each()
         this.#hasPreJoinMessage ||= !hasJoined
-        this.#queuedBatches.push({ dueAt: clock.now() + maxWaitMs, resolve })
+        this.#queuedBatches.push({ dueAt: clock.now() + publishTimeoutMs, resolve })
         if (!this.#isPolling) this.#startPolling()
       })
       this.#currentBatch = { sent: awaited(clock, promise), steps }
@@ -102,7 +102,7 @@ export class PublishTracker {
     const now = clock.now()
     const kept = this.#polledBatches.findIndex(({ dueAt }) => dueAt > now)
     if (kept === 0) return
-    const cause = `${peer.name} has not sent a published message to all peers within ${maxWaitMs} ms`
+    const cause = `${peer.name} has not sent a published message to all peers within ${publishTimeoutMs} ms`
     const remedy = hasJoined ? 'publish less, or look for a blocked peer' : 'start the peer, and await joined() first'
     reporter.report({ code: 'ERR_TIMEOUT', subject: `publish ${hasJoined}`, cause, remedy })
     for (const { resolve } of this.#polledBatches.splice(0, kept < 0 ? Infinity : kept)) resolve()

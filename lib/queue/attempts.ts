@@ -16,7 +16,7 @@
  *
  * An attempt whose worker was lost is also called a *loss*. Some engines count losses; see `quarantine.ts`.
  */
-import type { Counting } from './engine.js'
+import type { AttemptCounting } from './engine.js'
 
 export const firstAttempt = 1
 
@@ -24,17 +24,17 @@ export const firstAttempt = 1
 const maxBackoffMs = 300_000
 
 /** Returns the attempt number of a job's next delivery, which is one higher if the current delivery used an attempt. */
-export function nextAttempt(attempt: number, counting: Counting): number {
+export function nextAttempt(attempt: number, counting: AttemptCounting): number {
   return counting === 'counted' ? attempt + 1 : attempt
 }
 
 /** Returns the number of attempts so far, including the current delivery if it is `counted`. */
-export function attemptsMade(attempt: number, counting: Counting): number {
+export function attemptsMade(attempt: number, counting: AttemptCounting): number {
   return Math.max(0, nextAttempt(attempt, counting) - firstAttempt)
 }
 
 /** Whether a job can be tried again, given that it is allowed `attempts` attempts in total. */
-export function hasAttemptsLeft(attempt: number, counting: Counting, attempts: number): boolean {
+export function hasAttemptsLeft(attempt: number, counting: AttemptCounting, attempts: number): boolean {
   return attemptsMade(attempt, counting) < attempts
 }
 

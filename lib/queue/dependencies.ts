@@ -1,6 +1,6 @@
 /** Helpers for job dependencies that all engines share. */
 import { describeValue } from '../common/arguments.js'
-import { reportToAll } from '../common/warnings.js'
+import { reportToAllPeers } from '../common/warnings.js'
 
 /**
  * The status of a job that another job depends on. `open` means that it is waiting or running, and `dead` that it is a
@@ -13,7 +13,7 @@ export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
  * as a loss, so every such job is counted rather than only the first.
  */
 export function warnUnknownDependency(service: string, token: string, unknown: string): void {
-  reportToAll({
+  reportToAllPeers({
     code: 'ERR_OPTION',
     lossKind: 'predecessors',
     subject: `after ${service} ${unknown}`,

@@ -83,7 +83,7 @@ export interface JobDependencies {
  * The result of checking a job's dependencies: all have succeeded (`ready`), some are unfinished (`waits`), or the one
  * with the token `failed` has failed or is a dead letter.
  */
-export type Readiness = 'ready' | 'waits' | { readonly failed: string }
+export type DependencyReadiness = 'ready' | 'waits' | { readonly failed: string }
 
 /** The pause states and rate limits of all job names. */
 export interface JobControls {
@@ -121,7 +121,7 @@ export interface Delivery {
 }
 
 /** Whether a finished delivery uses up an attempt; see `attempts.ts`. */
-export type Counting = 'counted' | 'uncounted'
+export type AttemptCounting = 'counted' | 'uncounted'
 
 /** A job that has failed permanently. */
 export interface DeadLetter {
@@ -170,7 +170,7 @@ export interface JobPage<Job = ListedJob> {
 }
 
 /** The number of jobs in each state for one job name. A count is undefined if the engine can't determine it. */
-export interface Depth {
+export interface QueueDepth {
   readonly service: string
   readonly waiting: number
   readonly delayed: number | undefined
@@ -178,10 +178,10 @@ export interface Depth {
   readonly dead: number | undefined
 }
 
-export type CountedState = Exclude<keyof Depth, 'service'>
+export type CountedState = Exclude<keyof QueueDepth, 'service'>
 
 /** Job counts for one job name, obtained by reading a bounded number of rows however many jobs there are. */
-export interface JobCounts extends Depth {
+export interface JobCounts extends QueueDepth {
   /** The states whose counts are lower bounds, because counting stopped early. */
   readonly atLeast?: readonly CountedState[]
   /**
@@ -429,7 +429,7 @@ export interface EngineControl {
    *
    * @param after the job's dependencies, which the engine doesn't know if an earlier release stored the job
    */
-  readiness(delivery: Delivery, after: JobDependencies): Promise<Readiness>
+  readiness(delivery: Delivery, after: JobDependencies): Promise<DependencyReadiness>
 }
 
 /** Job deduplication. For each ID, at most one job is waiting and at most one is running. */
@@ -487,7 +487,7 @@ export interface EngineBackup {
 }
 
 /** A registry of the peers that use the queue, so that they can discover each other without DNS. */
-export interface EngineDirectory {
+export interface EnginePeerRegistry {
   /** Adds this peer to the registry. It stays there until the engine is closed or its process's lease expires. */
   announce(peer: string): Promise<void>
   /**
@@ -572,7 +572,7 @@ export interface Capabilities {
   readonly lists?: EngineLists
   readonly history?: EngineHistory
   readonly backup?: EngineBackup
-  readonly directory?: EngineDirectory
+  readonly directory?: EnginePeerRegistry
   readonly notices?: EngineNotices
   readonly transactions?: EngineTransactions
 }
@@ -617,7 +617,7 @@ export interface Engine extends Capabilities {
    */
   finish(delivery: Delivery, outcome: Uint8Array): Promise<void>
   /** Returns a job to the queue, to be delivered again after `delayMs`. */
-  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void>
+  requeue(delivery: Delivery, delayMs: number, counting: AttemptCounting): Promise<void>
   /** Moves a job to the dead letters, with an outcome that is kept as long as the dead letter. */
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void>
   /** The outcome of a job, or undefined. */
@@ -647,7 +647,7 @@ export interface Engine extends Capabilities {
    */
   discardMany?(tokens: readonly string[], outcome: Uint8Array): Promise<number>
   /** Resolves to the job counts for each job name that the engine knows. */
-  depths(): Promise<Depth[]>
+  depths(): Promise<QueueDepth[]>
   /**
    * Resolves to the number of consumers of a job name across all processes. Only for engines that can't count running
    * jobs.

@@ -43,7 +43,7 @@ export function markUnsent<Thrown>(error: Thrown): Thrown | TelepathineError {
  * Rethrows an error from a later step of a multi-step operation. Earlier steps have already written, so the error must
  * not have `maybeExecuted: false`.
  */
-export function failAfterWrite(error: unknown): never {
+export function rethrowAsMaybeExecuted(error: unknown): never {
   throw withFailureInfo(error, { isUnsent: false })
 }
 

@@ -21,7 +21,7 @@ export const limitsRecordName = '\0limits'
  * How often a worker polls for changed pause states and rate limits. Polling is needed because peers on release 1.1.0
  * change them without sending a notification.
  */
-export const controlsPollMs = 5_000
+export const controlsPollIntervalMs = 5_000
 
 const packr = new Packr({ useRecords: false })
 
@@ -104,7 +104,7 @@ export function rateRecordName(service: string): string {
 /**
  * Returns the Unix time of the last rate-limited job start from a job name's rate record, or 0 if there is no record.
  */
-export function getLastStart(record: EngineRecord | undefined): number {
+export function getLastJobStartTime(record: EngineRecord | undefined): number {
   return (decodeRecord(record)[0] ?? 0) as number
 }
 

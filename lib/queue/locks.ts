@@ -82,7 +82,7 @@ export class Locks {
       const acquired = this.#acquire(name, wait, waitMs, (why) => abort(new TelepathineError('ERR_QUEUE', why)))
       const lock = await (this.#engine.endOutageWaits === undefined
         ? acquired
-        : this.#unlessAborted(held.signal, acquired))
+        : this.#waitForLockOrAbort(held.signal, acquired))
       try {
         held.signal.throwIfAborted()
         if (lock === undefined) {
@@ -113,7 +113,7 @@ export class Locks {
    * because an engine always completes its first attempt to acquire the lock, which can take long during a server
    * outage.
    */
-  async #unlessAborted(
+  async #waitForLockOrAbort(
     signal: AbortSignal,
     acquired: Promise<EngineLock | undefined>,
   ): Promise<EngineLock | undefined> {

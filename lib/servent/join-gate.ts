@@ -47,7 +47,7 @@ export class JoinGate {
   }
 
   /** Records that the seeds have responded. Call this when any peer becomes alive. */
-  markResponded(): void {
+  markSeedsResponded(): void {
     this.#unresponsiveSeeds.clear()
   }
 

@@ -75,7 +75,7 @@ export class ServentMesh {
   readonly #discoveryWaiters = new Map<string, Set<(peer: Peer) => void>>()
   readonly #cleanups: (() => void)[] = []
   /** The number of workers and methods that are running on this node. */
-  #runningCount = 0
+  #runningCallCount = 0
   readonly #shutdown: LayerShutdown
   #rejectsRemoteWork = false
   #isStopped = false
@@ -88,11 +88,11 @@ export class ServentMesh {
     getDispatcherInternals(this.#dispatcher).lifecycle.detach()
     this.#cleanups.push(
       this.#port.shutdown.add({
-        hasWorkOutsideHandlers: () => this.#runningCount > 0,
+        hasWorkOutsideHandlers: () => this.#runningCallCount > 0,
         isBusy: () => getDispatcherInternals(this.#dispatcher).caller.limit.pending > 0,
         abortWork: () => this.#abortRunningCalls(),
         flush: (limitMs) => {
-          const ms = this.#port.shutdown.isFinishing ? limitMs : undefined
+          const ms = this.#port.shutdown.isStoppingLayers ? limitMs : undefined
           const pending = [...this.#eventQueues.values()].flatMap((queue) => queue.flushed(ms) ?? [])
           return pending.length === 0 ? undefined : Promise.all(pending)
         },
@@ -133,7 +133,7 @@ export class ServentMesh {
     )
     this.joinGate.start([...seeds].filter((seed) => this.#isPendingSeed(seed)))
     this.#listen('peer:start', (name: string) => {
-      this.joinGate.markResponded()
+      this.joinGate.markSeedsResponded()
       this.#refreshPeer(name)
     })
     this.#listen('peer:stop', (name: string) => this.#refreshPeer(name))
@@ -345,14 +345,18 @@ export class ServentMesh {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removedPeerIds.get(from) === rest[0] : this.#removedPeerIds.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
-    if (kind !== 'events' && from !== this.#port.name && (this.#rejectsRemoteWork || this.#port.shutdown.isFinishing)) {
+    if (
+      kind !== 'events' &&
+      from !== this.#port.name &&
+      (this.#rejectsRemoteWork || this.#port.shutdown.isStoppingLayers)
+    ) {
       throw new TelepathineError('ERR_DRAINING', `${this.#port.name} is stopping`)
     }
     switch (kind) {
       case 'work':
-        return this.#trackRunning(this.#handlers.runWorker(rest[0], rest[1]))
+        return this.#trackRunningCall(this.#handlers.runWorker(rest[0], rest[1]))
       case 'invoke':
-        return this.#trackRunning(this.#handlers.onInvocation(this.#peers.get(from), rest))
+        return this.#trackRunningCall(this.#handlers.onInvocation(this.#peers.get(from), rest))
       case 'events':
         return this.#whenPeerDiscovered(from, rest[0], (peer) => this.#receiveEvents(peer, rest[1]))
       default:
@@ -360,15 +364,15 @@ export class ServentMesh {
     }
   }
 
-  #trackRunning(work: Promise<unknown>): Promise<unknown> {
-    this.#runningCount++
-    return work.catch(rethrowAsPlainError).finally(() => this.#runningCount--)
+  #trackRunningCall(work: Promise<unknown>): Promise<unknown> {
+    this.#runningCallCount++
+    return work.catch(rethrowAsPlainError).finally(() => this.#runningCallCount--)
   }
 
   #abortRunningCalls(): void {
     const { server } = getDispatcherInternals(this.#dispatcher).router
     const served = server.services.get(serviceName)
-    if (served !== undefined && this.#runningCount > 0) server.abort(served)
+    if (served !== undefined && this.#runningCallCount > 0) server.abort(served)
   }
 
   #receiveEvents(peer: Peer, batch: unknown): void {

@@ -94,7 +94,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
       const failed = (error: unknown): void => (hasResponded ? this.#deps.onError(error) : reject(error))
       const returned = (value: unknown, how: 'awaited' | 'direct'): void => {
         if (hasResponded) return
-        if (isReturnValueResponse(work, params.length, value, how === 'awaited')) callback(null, value as T)
+        if (shouldUseReturnValue(work, params.length, value, how === 'awaited')) callback(null, value as T)
         else if (how === 'awaited' && value !== undefined) this.#warnReturnValueIgnored()
       }
       callSafely(() => {
@@ -118,19 +118,19 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
  * @param count the number of parameters that the job has
  * @param isAwaited whether the value came from a returned promise
  */
-function isReturnValueResponse(
+function shouldUseReturnValue(
   work: (...params: never[]) => unknown,
   count: number,
   result: unknown,
   isAwaited: boolean,
 ): boolean {
   if (work.length > count) return false
-  if (result === undefined) return isAwaited && hasExactLength(work)
-  return isAwaited || hasExactLength(work)
+  if (result === undefined) return isAwaited && hasFixedArity(work)
+  return isAwaited || hasFixedArity(work)
 }
 
 /** Whether a function's `length` covers all its inputs. `length` ignores defaults, rest parameters and `arguments`. */
-function hasExactLength(work: (...params: never[]) => unknown): boolean {
+function hasFixedArity(work: (...params: never[]) => unknown): boolean {
   const source = Function.prototype.toString.call(work)
   const [head = ''] = source.split(/\)|=>/, 1)
   return !/=|\.\.\./.test(head) && !/\barguments\b|\[native code\]/.test(source)

@@ -90,7 +90,7 @@ export class TelepathineAdapter extends ClusterAdapter {
       receiveResponse: (from, content) => runSafely(() => this.#receiveResponse(from, content)),
       onServerLost: (uid) => this.#handleServerLost(uid),
       onServerFound: (uid) => this.#recovery && this.#recoveryChannel.exchangeStatus(uid),
-      onRejoin: () => this.#recovery?.handleRejoin(),
+      onRejoin: () => this.#recovery?.handlePeerRestart(),
       handOff: () => this.#recovery?.beforeShutdown(),
     }
     this.#requests = new RequestTracker(hub, this.#server)
@@ -155,7 +155,7 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   #publishSocketsChange(type: MessageType, opts: BroadcastOptions, rest: object): void {
     const { flags = {} } = opts
-    const number = flags.local ? undefined : this.#sequences.next
+    const number = flags.local ? undefined : this.#sequences.nextSequence
     const change = { opts: toWireOptions(opts), ...rest, number }
     if (!flags.local) {
       this.#hub.publish(this.#server, [type, change])
@@ -169,7 +169,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     const { type, data, id } = packet
     const isCounted = isRecoverable(packet, flags) && !flags.local
     const isForOwnSockets = rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
-    const number = isCounted && !isForOwnSockets ? this.#sequences.next : undefined
+    const number = isCounted && !isForOwnSockets ? this.#sequences.nextSequence : undefined
     // A packet with an ack ID isn't forwarded, because only a client of this server can acknowledge it.
     if (!flags.local && id === undefined) {
       if (this.#hub.hasReceivers(this.#server)) {
@@ -204,12 +204,12 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override addAll(id: string, rooms: Set<string>): Promise<void> | void {
-    this.#recovery?.handleJoin(id)
+    this.#recovery?.handleRoomJoin(id)
     return super.addAll(id, rooms)
   }
 
   override delAll(id: string): void {
-    this.#recovery?.handleRemoved(id)
+    this.#recovery?.handleSocketRemoved(id)
     super.delAll(id)
   }
 

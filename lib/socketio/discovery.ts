@@ -62,7 +62,7 @@ export class ServerDiscovery {
     return !this.#port.isRunning || !this.#port.hasJoined
   }
 
-  get hasMessages(): boolean {
+  get hasBufferedMessages(): boolean {
     return this.#bufferedMessages.size > 0
   }
 
@@ -101,7 +101,7 @@ export class ServerDiscovery {
   /**
    * Stops waiting for a peer's server list in all searches. Call this when the list has arrived or the peer is gone.
    */
-  handlePeerSettled(peer: RemotePeer): void {
+  stopWaitingForPeer(peer: RemotePeer): void {
     for (const search of this.#searches) {
       if (!search.peers.delete(peer)) continue
       if (peer.isAlive) for (const [uid, group] of peer.servers) if (group === search.group) search.listener.found(uid)

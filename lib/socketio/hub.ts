@@ -19,7 +19,7 @@ const failedPeerRetentionMs = 30_000
 /** How long a closing server waits for the others to acknowledge its packets. */
 const closeTimeoutMs = 10_000
 /** For this long after another peer joins, it may have Socket.IO servers that this peer doesn't know about yet. */
-const recentJoinMs = 1_000
+const recentJoinWindowMs = 1_000
 const ackDelayMs = 50
 const maintenanceIntervalMs = 1_000
 
@@ -73,7 +73,7 @@ export class AdapterHub implements PeerObserver {
   /** Peers with messages that have been queued since the last flush. */
   readonly #unflushedPeers = new Set<RemotePeer>()
   /** The server groups that still had servers on other live peers when this peer stopped. Cleared on restart. */
-  readonly #groupsLeftOnStop = new Set<string>()
+  readonly #groupsActiveAtShutdown = new Set<string>()
   /**
    * The first sequence number to use for a newly added remote peer. It never decreases, because a peer that was removed
    * and added again may still remember the old numbers.
@@ -106,7 +106,7 @@ export class AdapterHub implements PeerObserver {
     this.#port = port
     this.#discovery = new ServerDiscovery(port)
     port.observe(this)
-    port.shutdown.add({ flush: () => this.#handOffAndDeliver() })
+    port.shutdown.add({ flush: () => this.#handOffAndAwaitAcks() })
   }
 
   get shutdownRegistry(): ShutdownRegistry {
@@ -131,7 +131,7 @@ export class AdapterHub implements PeerObserver {
   get hasRecentJoiner(): boolean {
     const { name, at } = this.#lastJoiner
     const { isRunning, state } = this.#port
-    return isRunning && this.clock.now() - at < recentJoinMs && state.view.peer(name)?.state === 'alive'
+    return isRunning && this.clock.now() - at < recentJoinWindowMs && state.view.peer(name)?.state === 'alive'
   }
 
   open(server: LocalServer): void {
@@ -173,7 +173,7 @@ export class AdapterHub implements PeerObserver {
 
   /** Whether this peer has stopped while other servers in the group were still running. */
   hasLeft({ group }: LocalServer): boolean {
-    return this.#groupsLeftOnStop.has(group)
+    return this.#groupsActiveAtShutdown.has(group)
   }
 
   /**
@@ -233,7 +233,7 @@ export class AdapterHub implements PeerObserver {
     if (importance === 'packet' && this.hasLeft(server)) this.#latePacketCount++
     for (const other of local) if (other !== server) this.#deliverLocally(message, other)
     for (const peer of this.#remotePeers.values()) {
-      if (peer.isInCluster(cluster) && (!isVolatile || peer.isReady))
+      if (peer.isInCluster(cluster) && (!isVolatile || peer.canSendImmediately))
         this.#enqueueFromServer(server, peer, parts, importance)
     }
     if (!isVolatile && this.#discovery.isJoining)
@@ -259,13 +259,13 @@ export class AdapterHub implements PeerObserver {
     this.#startedAt = this.clock.now()
     this.#isAdvertised = this.#isShutdownAwaitingAcks = this.#isStopped = false
     for (const server of this.#localServers.values()) if (this.hasLeft(server)) server.onRejoin?.()
-    this.#groupsLeftOnStop.clear()
+    this.#groupsActiveAtShutdown.clear()
     this.#latePacketCount = 0
     this.#discovery.handleStart()
     this.#runMaintenance()
   }
 
-  #handOffAndDeliver(): Promise<void> | undefined {
+  #handOffAndAwaitAcks(): Promise<void> | undefined {
     // If the peer is already stopped, don't wait. Packets buffered for a restart must not delay a second `stop()`.
     if (this.#isStopped && !this.#port.isStarting) return undefined
     const steps = [...this.#localServers.values()].map((server) => server.handOff?.())
@@ -279,7 +279,7 @@ export class AdapterHub implements PeerObserver {
   }
 
   startCancelled(): void {
-    if (!this.#discovery.hasMessages) return
+    if (!this.#discovery.hasBufferedMessages) return
     this.#port.reporter.report({
       code: 'ERR_STOPPED',
       subject: 'Socket.IO start',
@@ -291,7 +291,7 @@ export class AdapterHub implements PeerObserver {
 
   stopping(): void {
     for (const peer of this.#remotePeers.values()) {
-      if (peer.isAlive) for (const group of peer.servers.values()) this.#groupsLeftOnStop.add(group)
+      if (peer.isAlive) for (const group of peer.servers.values()) this.#groupsActiveAtShutdown.add(group)
       if (peer.flushFinal() && !(this.#isShutdownAwaitingAcks && peer.hasUnackedPackets)) continue
       const remedy = peer.isAlive ? 'raise the timeoutMS option of stop()' : 'that peer is not responding'
       const cause = `Socket.IO servers at ${peer.name} may be missing the last packets from this stopped peer`
@@ -425,7 +425,7 @@ export class AdapterHub implements PeerObserver {
     if (incarnation <= peer.incarnation) return
     this.#removeServers(peer)
     peer.resetForIncarnation(incarnation)
-    this.#discovery.handlePeerSettled(peer)
+    this.#discovery.stopWaitingForPeer(peer)
     this.#ensureStreamStarted(peer)
   }
 
@@ -439,7 +439,7 @@ export class AdapterHub implements PeerObserver {
 
   #handlePeerStopped(peer: RemotePeer, hasLeft: boolean): void {
     peer.markStopped()
-    this.#discovery.handlePeerSettled(peer)
+    this.#discovery.stopWaitingForPeer(peer)
     if (hasLeft) peer.close()
     for (const [uid, group] of peer.servers) this.#notifyServerLost(uid, group)
   }
@@ -449,7 +449,7 @@ export class AdapterHub implements PeerObserver {
     peer.isAlive = false
     peer.close()
     this.#removeServers(peer)
-    this.#discovery.handlePeerSettled(peer)
+    this.#discovery.stopWaitingForPeer(peer)
     this.#remotePeers.delete(peer.name)
     this.#unflushedPeers.delete(peer)
   }
@@ -460,7 +460,7 @@ export class AdapterHub implements PeerObserver {
       this.#removeServers(peer)
       for (const pair of uid as unknown[]) if (Array.isArray(pair)) this.#addServer(peer, pair[0], pair[1])
       peer.hasServerList = true
-      this.#discovery.handlePeerSettled(peer)
+      this.#discovery.stopWaitingForPeer(peer)
     } else if (typeof uid !== 'string') {
       this.#port.rejected(peer.name, 'malformed Socket.IO adapter message')
     } else if (kind === HubMessageKind.message) {

@@ -21,7 +21,7 @@ export class MessageAssembler {
     this.#deliver = deliver
   }
 
-  get received(): number {
+  get lastReceivedSequence(): number {
     return this.#lastReceivedSequence
   }
 

@@ -70,7 +70,7 @@ export class RemotePeer {
    * The sequence number of the oldest unacknowledged part at the last `resendIfOverdue` call. The part is overdue if it
    * is still the oldest at the next call.
    */
-  #oldestAtLastCheck = 0
+  #oldestUnackedSequence = 0
   /**
    * The sequence numbers of the last buffered message part that carries a client packet (`#lastPacketSequence`), and of
    * the last one that shutdown must wait for (`#lastAwaitedSequence`).
@@ -104,7 +104,7 @@ export class RemotePeer {
   }
 
   /** Whether a volatile message can be sent immediately. */
-  get isReady(): boolean {
+  get canSendImmediately(): boolean {
     return this.isAlive && this.#isStreamOpen && !this.#isCongested
   }
 
@@ -196,8 +196,8 @@ export class RemotePeer {
   /** Resends parts that should have been acknowledged by now. Returns whether any parts are unacknowledged. */
   resendIfOverdue(): boolean {
     const { first, isEmpty } = this.#outbox
-    const isOverdue = !isEmpty && this.#oldestAtLastCheck === first
-    this.#oldestAtLastCheck = isEmpty ? 0 : first
+    const isOverdue = !isEmpty && this.#oldestUnackedSequence === first
+    this.#oldestUnackedSequence = isEmpty ? 0 : first
     if (isOverdue && this.#port.backlog(this.name) === 0) this.resend()
     return !isEmpty
   }
@@ -218,10 +218,10 @@ export class RemotePeer {
    * connection can have one too.
    */
   acknowledged({ acknowledged, first }: FrameHeader, frame: Buffer): void {
-    const isNewStream = startsStream(frame) && first > this.#assembler.received
+    const isNewStream = startsStream(frame) && first > this.#assembler.lastReceivedSequence
     if (acknowledged > 0) {
       this.#outbox.acknowledgeThrough(acknowledged)
-      this.#isStreamAcked ||= isNewStream || this.#assembler.received > 0
+      this.#isStreamAcked ||= isNewStream || this.#assembler.lastReceivedSequence > 0
     } else if (isNewStream && this.#isStreamAcked) {
       this.close()
     }
@@ -240,7 +240,7 @@ export class RemotePeer {
 
   #writeBufferedParts(maxBacklogBytes: number): void {
     while (this.isAlive && this.#outbox.hasUnsent && !this.#isCongested) {
-      const first = this.#outbox.firstUnsent
+      const first = this.#outbox.firstUnsentSequence
       this.#isCongested =
         this.#sendFrame(first, this.#outbox.nextBatch(maxFrameBytes - frameHeaderBytes)) > maxBacklogBytes
     }
@@ -249,7 +249,12 @@ export class RemotePeer {
   #sendFrame(first: number, parts: readonly Uint8Array[]): number {
     this.#needsAck = false
     const { incarnation: sender } = this.#port
-    const header = writeHeader({ sender, receiver: this.incarnation, acknowledged: this.#assembler.received, first })
+    const header = writeHeader({
+      sender,
+      receiver: this.incarnation,
+      acknowledged: this.#assembler.lastReceivedSequence,
+      first,
+    })
     return this.#port.send(this.name, [header, ...parts])
   }
 }

@@ -14,7 +14,7 @@ const pendingSaves = new WeakMap<CorkableResponse, number>()
  * Corks a response's output until its session has been saved. express-session sends the headers before the save
  * completes, so a client could otherwise follow a redirect before its session is stored.
  */
-export async function corkDuring(response: CorkableResponse | undefined, save: Promise<void>): Promise<void> {
+export async function corkUntilSaved(response: CorkableResponse | undefined, save: Promise<void>): Promise<void> {
   if (response?.writableEnded !== false) return save
   const earlier = pendingSaves.get(response) ?? 0
   // Don't cork again, or a streaming response with overlapping saves would never be uncorked.

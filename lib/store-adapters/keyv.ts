@@ -1,7 +1,7 @@
 import { describeValue } from '../common/arguments.js'
 import { encodeValue } from '../common/codec/values.js'
 import { errorCodeOf } from '../common/thrown.js'
-import { reportToAll } from '../common/warnings.js'
+import { reportToAllPeers } from '../common/warnings.js'
 import { maxValueBytes } from '../queue/stores/limits.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
@@ -153,7 +153,7 @@ class KeyvAdapter implements KeyvStore {
    * otherwise silently keep serving the old value.
    */
   async #handleOversizedValue(key: string): Promise<void> {
-    reportToAll({
+    reportToAllPeers({
       code: 'ERR_TOO_LARGE',
       subject: `large value in ${this.#store.name}`,
       cause: `a value for the cache ${describeValue(this.#store.name)} is larger than 1 MiB, so its key is deleted`,

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { describeValue } from '../common/arguments.js'
 import { errorMessage } from '../common/thrown.js'
-import { reportToAll } from '../common/warnings.js'
+import { reportToAllPeers } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
 
@@ -48,11 +48,11 @@ export function rateLimitStore(store: Store): RateLimitStore {
     prefix: `${counts.name}:`,
     // `windowMs` is a string if it was read from an environment variable. Accept that, as rate-limit-redis does.
     init: (options: { windowMs: unknown }) => void (windowMs = Number(options.windowMs)),
-    get: async (key) => unlessExpired(await counts.get(toStoreKey(key))),
+    get: async (key) => ignoreIfExpired(await counts.get(toStoreKey(key))),
     increment: (key) => {
       const windowEnd = (): number => Math.min(Date.now() + windowMs, maxDateMs)
       const count = (old: RateLimitCount | undefined): RateLimitCount => {
-        const { totalHits, resetTime } = unlessExpired(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
+        const { totalHits, resetTime } = ignoreIfExpired(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
         return { totalHits: totalHits + 1, resetTime }
       }
       return counts.update(toStoreKey(key), count, windowEnd() + expiryMarginMs)
@@ -63,7 +63,7 @@ export function rateLimitStore(store: Store): RateLimitStore {
       } catch (error) {
         // Warn instead of rethrowing, because express-rate-limit 7 leaves the rejection unhandled, which would crash
         // the process.
-        reportToAll({
+        reportToAllPeers({
           code: 'ERR_QUEUE',
           subject: `decrement in ${counts.name}`,
           cause: `the rate limit ${describeValue(counts.name)} could not refund a request, so it may stay counted`,
@@ -83,7 +83,7 @@ const maxDateMs = 8.64e15
  */
 const expiryMarginMs = 60_000
 
-function unlessExpired(count: RateLimitCount | undefined): RateLimitCount | undefined {
+function ignoreIfExpired(count: RateLimitCount | undefined): RateLimitCount | undefined {
   return count !== undefined && count.resetTime.getTime() > Date.now() ? count : undefined
 }
 

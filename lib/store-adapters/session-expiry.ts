@@ -10,8 +10,8 @@ export interface SessionExpiry {
   readonly attributes: string
 }
 
-const maxSkippedRatio = 0.01
-const maxSkippedMs = 60_000
+const maxSkippedRenewalRatio = 0.01
+const maxSkippedRenewalMs = 60_000
 /**
  * Differences in `originalMaxAge` below this are ignored. express-session recomputes it from two clock readings, so it
  * can drift slightly without a real change.
@@ -30,7 +30,9 @@ export function toSessionExpiry(cookie: unknown, endsAt: number): SessionExpiry 
 export function isNegligibleRenewal(stored: SessionExpiry, next: SessionExpiry): boolean {
   if (!hasSameCookie(stored, next)) return false
   if (next.endsAt <= stored.endsAt) return next.endsAt === stored.endsAt
-  return next.endsAt - stored.endsAt < Math.min((next.endsAt - Date.now()) * maxSkippedRatio, maxSkippedMs)
+  return (
+    next.endsAt - stored.endsAt < Math.min((next.endsAt - Date.now()) * maxSkippedRenewalRatio, maxSkippedRenewalMs)
+  )
 }
 
 /**

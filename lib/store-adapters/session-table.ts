@@ -1,6 +1,6 @@
 import type { ItemValue } from '../queue/engine.js'
 import { isKey } from '../queue/stores/limits.js'
-import { seenItem, type Store } from '../queue/stores/store.js'
+import { cachedItemSymbol, type Store } from '../queue/stores/store.js'
 import type { CorkableResponse } from './cork-response.js'
 import { isStaleRenewal, isNegligibleRenewal, type SessionExpiry, toSessionExpiry } from './session-expiry.js'
 
@@ -45,7 +45,7 @@ export class SessionTable {
 
   /** Records that express-session has created `session` from `data`, which {@link SessionTable.get} returned. */
   recordLoaded(id: unknown, data: WebSession, session: WebSession): void {
-    const { expiry, item } = this.#getKnown(id, data) ?? {}
+    const { expiry, item } = this.#getKnownSession(id, data) ?? {}
     this.#knownSessions.set(session, {
       id,
       expiry: toSessionExpiry(session.cookie, expiry?.endsAt ?? Number.NaN),
@@ -58,7 +58,7 @@ export class SessionTable {
     const isFromRequest = data.req !== undefined
     // Only update a session that this request has already loaded or saved. If it is missing from the store, it has been
     // destroyed or has expired, and must not be recreated.
-    if (isFromRequest && this.#getKnown(id, data) !== undefined) {
+    if (isFromRequest && this.#getKnownSession(id, data) !== undefined) {
       return this.#trackWrite(
         id,
         this.#updateExistingSession(id, data, next, { text, canSkip: (stored) => isNegligibleRenewal(stored, next) }),
@@ -70,7 +70,7 @@ export class SessionTable {
 
   async touch(id: string, data: WebSession): Promise<void> {
     if (!isKey(id)) return
-    const [known, next] = [this.#getKnown(id, data)?.expiry, this.#nextExpiry(data)]
+    const [known, next] = [this.#getKnownSession(id, data)?.expiry, this.#nextExpiry(data)]
     // Skip a negligible renewal, unless a write for this session is in flight. The response ends when `touch`
     // completes, so it must wait for an earlier save that the application didn't await.
     if (known !== undefined && isNegligibleRenewal(known, next) && !this.#pendingWrites.has(id)) return
@@ -111,13 +111,13 @@ export class SessionTable {
     }
     // A save reuses the item that was read earlier, which avoids a read. A renewal rereads the session, because a
     // concurrent request has often renewed it already.
-    change[seenItem] = text === undefined ? undefined : this.#getKnown(id, data)?.item
+    change[cachedItemSymbol] = text === undefined ? undefined : this.#getKnownSession(id, data)?.item
     try {
       await this.#store.update(id, change, (endsAt = Number.NaN) => {
         if ((text ?? renewed) === renewed && canSkip(toSessionExpiry(stored.cookie, endsAt))) throw skipWriteError
         return next.endsAt
       })
-      if (this.#getKnown(id, data) !== undefined) this.#knownSessions.set(data, { id, expiry: next })
+      if (this.#getKnownSession(id, data) !== undefined) this.#knownSessions.set(data, { id, expiry: next })
     } catch (error) {
       if (error !== skipWriteError) throw error
     }
@@ -128,7 +128,7 @@ export class SessionTable {
     await write.finally(() => this.#pendingWrites.get(id) === write && this.#pendingWrites.delete(id))
   }
 
-  #getKnown(id: unknown, data: WebSession): KnownSession | undefined {
+  #getKnownSession(id: unknown, data: WebSession): KnownSession | undefined {
     const known = this.#knownSessions.get(data)
     return known?.id === id ? known : undefined
   }

@@ -3,7 +3,7 @@ import { OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
-import { corkDuring } from './cork-response.js'
+import { corkUntilSaved } from './cork-response.js'
 import { SessionTable, type WebSession } from './session-table.js'
 
 /** Options for {@link sessionStore}. */
@@ -55,7 +55,7 @@ export function sessionStore<Base>(
     }
 
     set(id: string, data: WebSession, done?: Callback<void>) {
-      return withCallback(done, async () => corkDuring(data.req?.res, sessions.set(id, data)))
+      return withCallback(done, async () => corkUntilSaved(data.req?.res, sessions.set(id, data)))
     }
 
     touch(id: string, data: WebSession, done?: Callback<void>) {

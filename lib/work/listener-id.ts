@@ -31,7 +31,7 @@ export function listenerId(port: PeerPort): string {
  *
  * @param site that peer's {@link listenerId}, or an empty string if it is unknown
  */
-export function mayDialWrongSocket(port: PeerPort, name: string, site: string): boolean {
+export function mayReachWrongSocket(port: PeerPort, name: string, site: string): boolean {
   return site !== '' && site !== networkNamespaceId(port) && isLoopback(parseAddress(name).host)
 }
 

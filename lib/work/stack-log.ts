@@ -4,7 +4,7 @@ import { isSystemName } from '../peer/names.js'
 import type { PeerPort } from '../peer/port.js'
 
 /** The period that `maxLines` and `maxLinesPerName` apply to. Each distinct stack trace is logged once per period. */
-const periodMs = 60_000
+const rateLimitPeriodMs = 60_000
 const maxLines = 50
 /** The maximum number of log lines per handler and period, so that one noisy handler can't use up `maxLines`. */
 const maxLinesPerName = 5
@@ -36,14 +36,14 @@ class StackLogLimiter {
   /** The stack traces that have been logged in this period, by handler. */
   readonly #loggedStacks = new Map<string, readonly string[]>()
   #remainingLines = 0
-  #endsAt = -Infinity
+  #periodEndsAt = -Infinity
 
   /** Returns whether an error may be logged, and if so, counts it toward the limits. */
   tryAcquire(handler: string, origin: string, now: number): boolean {
-    if (now >= this.#endsAt) {
+    if (now >= this.#periodEndsAt) {
       this.#loggedStacks.clear()
       this.#remainingLines = maxLines
-      this.#endsAt = now + periodMs
+      this.#periodEndsAt = now + rateLimitPeriodMs
     }
     const origins = this.#loggedStacks.get(handler) ?? []
     if (this.#remainingLines === 0 || origins.length === maxLinesPerName || origins.includes(origin)) return false

@@ -27,11 +27,11 @@ const bucketsPerDoubling = 4
 export class StatsWindow {
   #calls = 0
   #errors = 0
-  #refused = 0
+  #rejections = 0
   readonly #durations = new Uint32Array(bucketCount)
 
   get isEmpty(): boolean {
-    return this.#calls + this.#refused === 0
+    return this.#calls + this.#rejections === 0
   }
 
   recordFinished(tookMs: number, hasFailed: boolean): void {
@@ -42,7 +42,7 @@ export class StatsWindow {
   }
 
   refused(): void {
-    this.#refused++
+    this.#rejections++
   }
 
   /** Returns the statistics for the last `ms` milliseconds, and resets the counters. */
@@ -53,11 +53,11 @@ export class StatsWindow {
       waiting,
       calls: perSecond(this.#calls),
       errors: perSecond(this.#errors),
-      refused: perSecond(this.#refused),
+      refused: perSecond(this.#rejections),
       p50: this.#quantile(0.5),
       p99: this.#quantile(0.99),
     }
-    this.#calls = this.#errors = this.#refused = 0
+    this.#calls = this.#errors = this.#rejections = 0
     this.#durations.fill(0)
     return stats
   }

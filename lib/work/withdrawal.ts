@@ -42,7 +42,9 @@ export class ServiceWithdrawal implements PendingShutdown {
 
   async #run(awaitsResponses: boolean): Promise<void> {
     const [router, service, grace] = [this.#router, this.#service, this.#grace]
-    const callers = new Set(service.calls.values().flatMap(({ isAwaited, session }) => (isAwaited ? session.name : [])))
+    const callers = new Set(
+      service.calls.values().flatMap(({ isCallerWaiting, session }) => (isCallerWaiting ? session.name : [])),
+    )
     const cancel = grace.onEnd(() => this.abort())
     router.withdraw(service)
     await Promise.all([

@@ -8,11 +8,13 @@ export const agreementTimeoutMs = 15_000
  * Compares an observer's data with a snapshot of another peer's data. Describes an item that the observer is missing,
  * or returns undefined if it has everything.
  */
-export type FindMissing = (observer: ObservedPeer) => { readonly expected: string; readonly found: string } | undefined
+export type MissingDataFinder = (
+  observer: ObservedPeer,
+) => { readonly expected: string; readonly found: string } | undefined
 
 /** Gives {@link AgreementCheck} access to the peers' data and connectivity. */
 export interface AgreementSource {
-  snapshot(peer: ObservedPeer): FindMissing
+  snapshot(peer: ObservedPeer): MissingDataFinder
   /** Whether both peers are running cluster members, and messages can pass between them in both directions. */
   canCommunicate(one: ObservedPeer, other: ObservedPeer): boolean
 }
@@ -21,7 +23,7 @@ export interface AgreementSource {
 interface PendingSync {
   readonly epoch: number
   readonly sinceMs: number
-  readonly findMissing: FindMissing
+  readonly findMissing: MissingDataFinder
 }
 
 /** Checks that each peer receives the data of all reachable peers in time, even during faults on other links. */
@@ -45,7 +47,7 @@ export class AgreementCheck implements Check {
   }
 
   /** Records what the observer is missing, and reports it if it is still missing after {@link agreementTimeoutMs}. */
-  #compare(observer: ObservedPeer, other: ObservedPeer, findMissing: FindMissing): void {
+  #compare(observer: ObservedPeer, other: ObservedPeer, findMissing: MissingDataFinder): void {
     if (!this.#source.canCommunicate(observer, other)) return this.#pending.delete(observer, other.name)
     const nowMs = this.#context.nowMs()
     const pending = this.#pending.get(observer, other.name)

@@ -25,9 +25,9 @@ export class DetectionCheck implements Check {
   readonly #context: CheckContext
   readonly #timeoutMs: number
   readonly #undetectedCrashes: Crash[] = []
-  readonly deaths: Crash[] = []
+  readonly crashes: Crash[] = []
   /** Number of times that an observer declared a running peer dead. */
-  falseVerdicts = 0
+  falseDeathReports = 0
   /**
    * Number of false positives. Unlike {@link falseVerdicts}, this doesn't count a peer again until all observers that
    * declared it dead consider it alive again.
@@ -49,7 +49,7 @@ export class DetectionCheck implements Check {
    * the crash.
    */
   recordCrash(peer: ObservedPeer, up: readonly ObservedPeer[]): void {
-    const incarnation = this.#context.truth.current(peer.name)?.incarnations.at(-1) ?? 0
+    const incarnation = this.#context.truth.getLatestRecord(peer.name)?.incarnations.at(-1) ?? 0
     const waiting = new Map<number, number>()
     for (const observer of up) {
       if (observer === peer) continue
@@ -67,7 +67,7 @@ export class DetectionCheck implements Check {
       isLate: false,
     }
     this.#undetectedCrashes.push(death)
-    this.deaths.push(death)
+    this.crashes.push(death)
   }
 
   onEnd(peer: ObservedPeer): void {
@@ -80,11 +80,11 @@ export class DetectionCheck implements Check {
     if (notice.kind === 'peer:start') this.#falselyDead.get(notice.peer)?.delete(observer.index)
     if (notice.kind === 'peer:new') this.#recordDetection(observer, notice.peer, notice.incarnation - 1)
     if (notice.kind !== 'peer:stop' || notice.reason !== 'failed') return
-    const record = this.#context.truth.current(notice.peer)
+    const record = this.#context.truth.getLatestRecord(notice.peer)
     const incarnation = this.#context.reportedIncarnation(observer, notice.peer) ?? 0
     this.#recordDetection(observer, notice.peer, incarnation)
     if (record?.ended !== undefined || record?.incarnations.at(-1) !== incarnation) return
-    this.falseVerdicts++
+    this.falseDeathReports++
     const observers = this.#falselyDead.get(notice.peer)
     if (observers === undefined) this.#falselyDead.set(notice.peer, new Set([observer.index]))
     if (observers === undefined || observers.size === 0) this.falseDeaths++

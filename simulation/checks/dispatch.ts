@@ -1,4 +1,4 @@
-import type { ReportViolation } from './checker.js'
+import type { ViolationReporter } from './checker.js'
 
 /** How long after its deadline a call may settle, in addition to any time that the caller was stalled. */
 const deadlineToleranceMs = 20
@@ -41,16 +41,16 @@ interface CallRecord {
  * and that queues stay within their limits.
  */
 export class DispatchCheck {
-  readonly #report: ReportViolation
+  readonly #report: ViolationReporter
   readonly #nowMs: () => number
   readonly #calls = new Map<number, CallRecord>()
   /** Unsettled calls, by caller. */
   readonly #pending = new Map<string, Set<CallRecord>>()
   /** When each caller's latest stall ends, in virtual milliseconds. */
   readonly #stalledUntilMs = new Map<string, number>()
-  settled = 0
+  settledCount = 0
 
-  constructor({ report, nowMs }: { readonly report: ReportViolation; readonly nowMs: () => number }) {
+  constructor({ report, nowMs }: { readonly report: ViolationReporter; readonly nowMs: () => number }) {
     this.#report = report
     this.#nowMs = nowMs
   }
@@ -62,7 +62,7 @@ export class DispatchCheck {
   }
 
   /** Records a new call. */
-  made(made: CallInfo): void {
+  recordCall(made: CallInfo): void {
     const dueMs = Math.max(made.dueMs, this.#stalledUntilMs.get(made.caller) ?? 0)
     const record = { made, dueMs, executions: 0, settled: undefined }
     this.#calls.set(made.id, record)
@@ -95,7 +95,7 @@ export class DispatchCheck {
       return this.#report('one outcome', [caller], 'one', `another for call ${id}: ${JSON.stringify(settled)}`)
     }
     record.settled = settled
-    this.settled++
+    this.settledCount++
     this.#pending.get(caller)?.delete(record)
     if (this.#nowMs() > record.dueMs + deadlineToleranceMs) this.#reportOverdue(record)
     if ('code' in settled) return this.#checkError(record, settled)

@@ -43,7 +43,7 @@ export class GroundTruth {
   /**
    * When the simulator last replayed a captured message, in virtual milliseconds. A replayed message can be of any age.
    */
-  replayedAtMs = -Infinity
+  lastReplayAtMs = -Infinity
   /** Keys that any peer ever set to the value `undefined`. A read cannot distinguish those from missing keys. */
   readonly keysSetToUndefined = new Set<string>()
   readonly #records = new Map<string, IncarnationRecord[]>()
@@ -74,12 +74,12 @@ export class GroundTruth {
 
   /** Records an incarnation number for a running peer. */
   addIncarnation(peer: string, incarnation: number): void {
-    this.current(peer)?.incarnations.push(incarnation)
+    this.getLatestRecord(peer)?.incarnations.push(incarnation)
   }
 
   /** Records that a peer crashed or left. */
   recordEnd(peer: string, how: 'crashed' | 'left'): void {
-    const record = this.current(peer)
+    const record = this.getLatestRecord(peer)
     if (record === undefined || record.ended !== undefined) return
     record.ended = how
     record.endedAtMs = this.#nowMs()
@@ -87,7 +87,7 @@ export class GroundTruth {
 
   /** Records that a peer set one of its keys, or deleted it if `value` is undefined. */
   recordWrite(peer: string, key: string, value: Uint8Array | undefined, deadlineMs: number): void {
-    const record = this.current(peer)
+    const record = this.getLatestRecord(peer)
     if (record === undefined) return
     let writes = record.keys.get(key)
     if (writes === undefined) record.keys.set(key, (writes = []))
@@ -96,11 +96,11 @@ export class GroundTruth {
 
   /** Records that a peer published an event. */
   recordEvent(peer: string, event: string, value: Uint8Array, untilMs: number): void {
-    this.current(peer)?.events.push({ event, hash: fingerprint(value), atMs: this.#nowMs(), untilMs })
+    this.getLatestRecord(peer)?.events.push({ event, hash: fingerprint(value), atMs: this.#nowMs(), untilMs })
   }
 
   /** Returns the record of a peer's latest incarnation, whether or not it is still running. */
-  current(peer: string): IncarnationRecord | undefined {
+  getLatestRecord(peer: string): IncarnationRecord | undefined {
     return this.#records.get(peer)?.at(-1)
   }
 

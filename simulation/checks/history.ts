@@ -32,14 +32,14 @@ interface Removal {
  * key expires late by the message's transit time, including stalls and clogged links. Rounding can make it expire
  * slightly early.
  */
-const lateExpiryMs = 20_000
-const earlyExpiryMs = 10
+const lateExpiryToleranceMs = 20_000
+const earlyExpiryToleranceMs = 10
 
 /**
  * A key is also removed when its owner restarts or is forgotten. In that case, the `peer:new` or `peer:forgotten`
  * notice must follow the removal within this time.
  */
-const explanationTimeoutMs = 5_000
+const removalCauseTimeoutMs = 5_000
 
 /**
  * Checks that the notices about a key match its owner's writes, in the same order. Writes may be skipped, but not
@@ -47,7 +47,7 @@ const explanationTimeoutMs = 5_000
  */
 export class KeyHistoryCheck implements Check {
   readonly #context: CheckContext
-  readonly #seen = new PeerPairMap<ReportedKeys>()
+  readonly #reportedKeys = new PeerPairMap<ReportedKeys>()
   /**
    * Key removals that match no deletion or expiration, oldest first. Each is a violation unless a `peer:new` or
    * `peer:forgotten` notice follows.
@@ -62,19 +62,19 @@ export class KeyHistoryCheck implements Check {
   onNotice(observer: ObservedPeer, notice: Notice): void {
     switch (notice.kind) {
       case 'peer:new': {
-        const known = this.#seen.get(observer, notice.peer)
+        const known = this.#reportedKeys.get(observer, notice.peer)
         if (known !== undefined && notice.incarnation < known.incarnation) {
           const expected = `incarnation ${known.incarnation} or later`
           this.#report('old incarnations stay away', observer, notice.peer, expected, `${notice.incarnation}`)
         }
         if (known?.incarnation === notice.incarnation) break
         this.#reset(observer, notice.peer, notice.incarnation)
-        this.#clearUnexplained(observer, notice.peer)
+        this.#acceptRemovals(observer, notice.peer)
         break
       }
       case 'peer:forgotten':
-        this.#seen.delete(observer, notice.peer)
-        this.#clearUnexplained(observer, notice.peer)
+        this.#reportedKeys.delete(observer, notice.peer)
+        this.#acceptRemovals(observer, notice.peer)
         break
       case 'set':
         this.#checkSet(observer, notice)
@@ -86,7 +86,7 @@ export class KeyHistoryCheck implements Check {
   }
 
   /** Accepts the removal of a peer's keys, because the peer has a new incarnation or was forgotten. */
-  #clearUnexplained(observer: ObservedPeer, peer: string): void {
+  #acceptRemovals(observer: ObservedPeer, peer: string): void {
     this.#unexplainedRemovals = this.#unexplainedRemovals.filter(
       (one) => one.observer !== observer || one.peer !== peer,
     )
@@ -94,15 +94,15 @@ export class KeyHistoryCheck implements Check {
 
   onSweep(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
     this.#sweepCount++
-    this.#reportUnexplained()
+    this.#reportUnexplainedRemovals()
     for (const observer of watched) {
       const owner = up[(observer.index + this.#sweepCount) % up.length] as ObservedPeer
-      if (owner !== observer) this.#checkReadable(observer, owner)
+      if (owner !== observer) this.#checkRemovedKeysAreGone(observer, owner)
     }
   }
 
   #checkSet(observer: ObservedPeer, { peer, key, value }: Extract<Notice, { kind: 'set' }>): void {
-    const seen = this.#seen.get(observer, peer)
+    const seen = this.#reportedKeys.get(observer, peer)
     const record = seen && this.#getRecord(observer, peer, seen)
     if (seen === undefined || record === undefined) return
     const writes = record.keys.get(key) ?? []
@@ -145,25 +145,25 @@ export class KeyHistoryCheck implements Check {
   }
 
   #checkRemoval(observer: ObservedPeer, peer: string, key: string): void {
-    const seen = this.#seen.get(observer, peer)
+    const seen = this.#reportedKeys.get(observer, peer)
     const record = seen && this.#getRecord(observer, peer, seen)
     const writes = record?.keys.get(key)
     if (seen === undefined || writes === undefined) return
     // A newer incarnation removes the old one's keys.
-    if (record !== this.#context.truth.current(peer) || record?.canAdopt === true) return
+    if (record !== this.#context.truth.getLatestRecord(peer) || record?.canAdopt === true) return
     const last = seen.orders.get(key) ?? -1
     const nowMs = this.#context.nowMs()
     const end = writes.find(
       ({ order, hash, deadlineMs }) =>
-        (order > last && hash === undefined) || (order >= last && deadlineMs <= nowMs + earlyExpiryMs),
+        (order > last && hash === undefined) || (order >= last && deadlineMs <= nowMs + earlyExpiryToleranceMs),
     )
     if (end !== undefined) seen.orders.set(key, end.order)
     else this.#unexplainedRemovals.push({ observer, peer, key, atMs: nowMs })
   }
 
   /** Reports the key removals that no `peer:new` or `peer:forgotten` notice has explained in time. */
-  #reportUnexplained(): void {
-    const untilMs = this.#context.nowMs() - explanationTimeoutMs
+  #reportUnexplainedRemovals(): void {
+    const untilMs = this.#context.nowMs() - removalCauseTimeoutMs
     const recent = this.#unexplainedRemovals.findIndex(({ atMs }) => atMs >= untilMs)
     for (const removal of this.#unexplainedRemovals.splice(0, recent < 0 ? this.#unexplainedRemovals.length : recent)) {
       const { observer, peer, key, atMs } = removal
@@ -172,8 +172,8 @@ export class KeyHistoryCheck implements Check {
   }
 
   /** Finds keys that can still be read although the observer knows that they were deleted or have expired. */
-  #checkReadable(observer: ObservedPeer, owner: ObservedPeer): void {
-    const seen = this.#seen.get(observer, owner.name)
+  #checkRemovedKeysAreGone(observer: ObservedPeer, owner: ObservedPeer): void {
+    const seen = this.#reportedKeys.get(observer, owner.name)
     const record = seen && this.#context.truth.record(owner.name, seen.incarnation)
     if (seen === undefined || record === undefined || record.canAdopt) return
     for (const key of observer.keys(owner.name)) {
@@ -190,7 +190,7 @@ export class KeyHistoryCheck implements Check {
       if (writes.length === 0) {
         this.#report('deleted stays deleted', observer, owner.name, `${key} as after write ${last}`, `hash ${hash}`)
       } else if (
-        writes.every((write) => this.#latestExpiryMs(write, arrivalMs) + lateExpiryMs < this.#context.nowMs())
+        writes.every((write) => this.#latestExpiryMs(write, arrivalMs) + lateExpiryToleranceMs < this.#context.nowMs())
       ) {
         const endMs = writes.reduce((latest, { deadlineMs }) => Math.max(latest, deadlineMs), -Infinity)
         const expected = `${key} to be gone at ${endMs} ms`
@@ -204,11 +204,11 @@ export class KeyHistoryCheck implements Check {
    * copy may have arrived at any time with up to its full TTL left.
    */
   #latestExpiryMs({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
-    return this.#context.truth.replayedAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs
+    return this.#context.truth.lastReplayAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs
   }
 
   #reset(observer: ObservedPeer, peer: string, incarnation: number): void {
-    this.#seen.set(observer, peer, { incarnation, orders: new Map(), arrivalsMs: new Map(), version: 0 })
+    this.#reportedKeys.set(observer, peer, { incarnation, orders: new Map(), arrivalsMs: new Map(), version: 0 })
   }
 
   #getRecord(observer: ObservedPeer, peer: string, seen: ReportedKeys): IncarnationRecord | undefined {

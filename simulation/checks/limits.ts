@@ -22,9 +22,9 @@ const standardBudgets: TrafficBudgets = { datagramBytes: 1_400, bytesPerSecond: 
 export class TrafficLimitsCheck implements Check {
   readonly #context: CheckContext
   readonly #budgets: TrafficBudgets
-  #windowEndsMs = 0
+  #windowEndsAtMs = 0
   /** Bytes sent in the current window, by traffic class and peer index. */
-  #sent: Record<TrafficClass, number[]> = { news: [], repair: [], liveness: [] }
+  #sentBytes: Record<TrafficClass, number[]> = { news: [], repair: [], liveness: [] }
 
   constructor(context: CheckContext, budgets: Partial<TrafficBudgets> = {}) {
     this.#context = context
@@ -42,11 +42,11 @@ export class TrafficLimitsCheck implements Check {
 
   #checkBudget(from: number, kind: TrafficClass, bytes: number, maxBytes: number): void {
     const nowMs = this.#context.nowMs()
-    if (nowMs >= this.#windowEndsMs) {
-      this.#windowEndsMs = nowMs + windowMs
-      this.#sent = { news: [], repair: [], liveness: [] }
+    if (nowMs >= this.#windowEndsAtMs) {
+      this.#windowEndsAtMs = nowMs + windowMs
+      this.#sentBytes = { news: [], repair: [], liveness: [] }
     }
-    const sent = this.#sent[kind]
+    const sent = this.#sentBytes[kind]
     const before = sent[from] ?? 0
     sent[from] = before + bytes
     if (before > maxBytes || before + bytes <= maxBytes) return

@@ -6,7 +6,7 @@ import { PeerPairMap } from './pairs.js'
  * Delayed messages can make a crashed peer appear alive for this long after the crash, or after the last replayed
  * message.
  */
-const lateMessagesMs = 60_000
+const maxMessageDelayMs = 60_000
 
 interface Membership {
   incarnation: number
@@ -64,8 +64,8 @@ export class LivenessCheck implements Check {
       this.#checkHeartbeat(observer, peer, known)
     }
     const record = this.#context.truth.record(peer, incarnation)
-    const sentUntilMs = Math.max(record?.endedAtMs ?? 0, this.#context.truth.replayedAtMs)
-    if (record?.ended === 'crashed' && this.#context.nowMs() > sentUntilMs + lateMessagesMs) {
+    const sentUntilMs = Math.max(record?.endedAtMs ?? 0, this.#context.truth.lastReplayAtMs)
+    if (record?.ended === 'crashed' && this.#context.nowMs() > sentUntilMs + maxMessageDelayMs) {
       const found = `it returned ${this.#context.nowMs() - record.endedAtMs} ms after its end`
       this.#report('the dead stay dead', observer, peer, 'a newer incarnation', found)
     }

@@ -1,12 +1,12 @@
 import type { Check, CheckContext, ObservedPeer } from './checker.js'
-import type { FindMissing } from './agreement.js'
+import type { MissingDataFinder } from './agreement.js'
 import { PeerPairMap } from './pairs.js'
 
 /**
  * How long a value may stay readable after it expires. Messages carry the remaining TTL, so a delayed message extends
  * the value's life.
  */
-const lateExpiryMs = 60_000
+const lateExpiryToleranceMs = 60_000
 
 /** One write to a shared map. */
 export interface MapWrite {
@@ -32,7 +32,7 @@ export interface MapReading {
 }
 
 /** Reads a peer's view of a key. Returns undefined if the peer has left and no longer knows the other peers. */
-export type ReadMap = (observer: ObservedPeer, key: string) => MapReading | undefined
+export type MapReader = (observer: ObservedPeer, key: string) => MapReading | undefined
 
 interface SeenWrite {
   readonly write: MapWrite
@@ -51,13 +51,13 @@ export class SharedMapsCheck implements Check {
    */
   equalStampLosses = 0
   readonly #context: CheckContext
-  readonly #read: ReadMap
+  readonly #read: MapReader
   readonly #writes = new Map<string, MapWrite[]>()
   readonly #byId = new Map<number, MapWrite>()
   /** The latest write that each peer has read, by key. */
   readonly #seen = new PeerPairMap<SeenWrite>()
 
-  constructor(context: CheckContext, read: ReadMap) {
+  constructor(context: CheckContext, read: MapReader) {
     this.#context = context
     this.#read = read
   }
@@ -85,7 +85,7 @@ export class SharedMapsCheck implements Check {
    * Captures the writes that a peer currently sees, and returns a function that checks whether another peer sees the
    * same writes or later ones. Values with a TTL are exempt, because they may expire before they arrive.
    */
-  snapshot(peer: ObservedPeer): FindMissing {
+  snapshot(peer: ObservedPeer): MissingDataFinder {
     const writes = [...this.#writes.keys()].flatMap((key) => this.#seen.get(peer, key)?.write ?? [])
     return (observer) => {
       for (const write of writes) {
@@ -102,7 +102,7 @@ export class SharedMapsCheck implements Check {
     if (reading === undefined) return
     const { id, stamp } = reading
     const seen = this.#seen.get(observer, key)
-    if (id === undefined) return this.#checkAbsence(observer, key, stamp, seen)
+    if (id === undefined) return this.#checkMissingValue(observer, key, stamp, seen)
     const write = this.#byId.get(id)
     if (write === undefined) {
       return this.#report('nothing made up', observer, key, 'a value that was written', String(id))
@@ -112,14 +112,14 @@ export class SharedMapsCheck implements Check {
       const expected = `nothing before write ${seen?.write.id}`
       this.#report('deleted and replaced values stay away', observer, key, expected, `write ${id}`)
     }
-    if (write.deadlineMs + lateExpiryMs < this.#context.nowMs()) {
+    if (write.deadlineMs + lateExpiryToleranceMs < this.#context.nowMs()) {
       this.#report('expired values stay away', observer, key, `no value from ${write.deadlineMs} ms on`, `write ${id}`)
     }
     if (sinceLast > 0) this.#seen.set(observer, key, { write, isGone: false })
   }
 
   /** Checks that a key only lacks a value if its latest write is a deletion or has expired. */
-  #checkAbsence(observer: ObservedPeer, key: string, stamp: number, seen: SeenWrite | undefined): void {
+  #checkMissingValue(observer: ObservedPeer, key: string, stamp: number, seen: SeenWrite | undefined): void {
     if (seen !== undefined && seen.isGone && (stamp === 0 || stamp === seen.write.stamp)) return
     if (seen === undefined && stamp === 0) return
     const nowMs = this.#context.nowMs()

@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import type { ReportViolation } from './checker.js'
+import type { ViolationReporter } from './checker.js'
 
 /**
  * Memory may grow by this fraction of the baseline, plus `slackBytes` for compiled code and the checks' own records.
@@ -10,12 +10,12 @@ const slackBytes = 4 << 20
 
 /** Checks that memory usage returns to its baseline when the cluster returns to its earlier state. */
 export class MemoryLeakCheck {
-  readonly #report: ReportViolation
+  readonly #report: ViolationReporter
   readonly #measureBytes: () => number
   #baselineBytes = Infinity
 
   /** `measureBytes` returns the memory usage. The default is heap plus external memory after garbage collection. */
-  constructor(report: ReportViolation, measureBytes: () => number = measureMemoryAfterGC) {
+  constructor(report: ViolationReporter, measureBytes: () => number = measureMemoryAfterGC) {
     this.#report = report
     this.#measureBytes = measureBytes
   }

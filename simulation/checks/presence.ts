@@ -1,5 +1,5 @@
-import type { ObservedPeer, ReportViolation } from './checker.js'
-import type { FindMissing } from './agreement.js'
+import type { ObservedPeer, ViolationReporter } from './checker.js'
+import type { MissingDataFinder } from './agreement.js'
 import { PeerPairMap } from './pairs.js'
 
 /**
@@ -7,19 +7,19 @@ import { PeerPairMap } from './pairs.js'
  * tracked.
  */
 export class PresenceCheck {
-  readonly #reportViolation: ReportViolation
+  readonly #reportViolation: ViolationReporter
   /** Whether each presence entry is currently in each observer's list. */
-  readonly #listed = new PeerPairMap<boolean>()
+  readonly #isEntryListed = new PeerPairMap<boolean>()
   /** The name of the peer that tracks or used to track each entry. */
-  readonly #tracked = new Map<string, string>()
+  readonly #ownerByEntry = new Map<string, string>()
 
-  constructor(report: ReportViolation) {
+  constructor(report: ViolationReporter) {
     this.#reportViolation = report
   }
 
   /** Records that a peer started tracking an entry. */
   recordTrack(peer: ObservedPeer, entry: string): void {
-    this.#tracked.set(entry, peer.name)
+    this.#ownerByEntry.set(entry, peer.name)
   }
 
   /** Records and checks a `join` or `leave` event that an observer's presence list emitted. */
@@ -27,16 +27,17 @@ export class PresenceCheck {
     const isListed = this.#isListed(observer, entry)
     if (isListed === (change === 'join')) {
       this.#report('join and leave alternate', observer, entry, isListed ? 'leave' : 'join', change)
-    } else if (!this.#tracked.has(entry)) this.#report('nothing made up', observer, entry, 'an entry of a peer', change)
-    this.#listed.set(observer, entry, change === 'join')
+    } else if (!this.#ownerByEntry.has(entry))
+      this.#report('nothing made up', observer, entry, 'an entry of a peer', change)
+    this.#isEntryListed.set(observer, entry, change === 'join')
   }
 
   /**
    * Captures which of a peer's own presence entries are in its list, and returns a function that checks whether another
    * peer's list matches. Entries that the owner changes later are exempt.
    */
-  snapshot(peer: ObservedPeer): FindMissing {
-    const own = [...this.#tracked]
+  snapshot(peer: ObservedPeer): MissingDataFinder {
+    const own = [...this.#ownerByEntry]
       .filter(([, owner]) => owner === peer.name)
       .map(([entry]) => ({ entry, isListed: this.#isListed(peer, entry) }))
     return (observer) => {
@@ -49,7 +50,7 @@ export class PresenceCheck {
   }
 
   #isListed(observer: ObservedPeer, entry: string): boolean {
-    return this.#listed.get(observer, entry) === true
+    return this.#isEntryListed.get(observer, entry) === true
   }
 
   #report(invariant: string, observer: ObservedPeer, entry: string, expected: string, found: string): void {

@@ -19,8 +19,8 @@ export class VersionsCheck implements Check {
    * The names of all running peers. Each time an observer processes a message or timer, its view of one of these peers
    * is checked, in round-robin order.
    */
-  #names: readonly string[] = []
-  #rotation = 0
+  #runningPeerNames: readonly string[] = []
+  #roundRobinIndex = 0
 
   constructor(context: CheckContext) {
     this.#context = context
@@ -33,15 +33,15 @@ export class VersionsCheck implements Check {
   }
 
   onStep(observer: ObservedPeer): void {
-    const name = this.#names[this.#rotation++ % this.#names.length]
+    const name = this.#runningPeerNames[this.#roundRobinIndex++ % this.#runningPeerNames.length]
     if (name !== undefined) this.#checkMonotonic(observer, name)
   }
 
   onSweep(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
-    this.#rotation++
-    this.#names = up.map(({ name }) => name)
+    this.#roundRobinIndex++
+    this.#runningPeerNames = up.map(({ name }) => name)
     for (const observer of watched) {
-      const owner = up[(observer.index + this.#rotation) % up.length] as ObservedPeer
+      const owner = up[(observer.index + this.#roundRobinIndex) % up.length] as ObservedPeer
       if (owner === observer) continue
       this.#checkMonotonic(observer, owner.name)
       this.#checkForGaps(observer, owner)

@@ -5,8 +5,8 @@
  */
 export class Trace {
   // Keep both accumulators within the signed 32-bit range, because V8 allocates an object for any other number.
-  #a = 0x811c9dc5 | 0
-  #b = 0x9e3779b9 | 0
+  #accumulatorA = 0x811c9dc5 | 0
+  #accumulatorB = 0x9e3779b9 | 0
 
   /** Adds an integer of up to 53 bits. */
   number(value: number): void {
@@ -16,8 +16,8 @@ export class Trace {
 
   /** Adds bytes to the hash. */
   bytes(bytes: Uint8Array): void {
-    let a = this.#a
-    let b = this.#b
+    let a = this.#accumulatorA
+    let b = this.#accumulatorB
     const whole = bytes.length & ~3
     const view =
       bytes.length < minDataViewBytes ? undefined : new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
@@ -28,8 +28,8 @@ export class Trace {
       b = Math.imul(b ^ a ^ word, 0x85ebca6b)
       b ^= b >>> 13
     }
-    this.#a = a
-    this.#b = b
+    this.#accumulatorA = a
+    this.#accumulatorB = b
   }
 
   /** Adds a string to the hash. */
@@ -40,19 +40,19 @@ export class Trace {
 
   /** The current hash, as a 53-bit integer. */
   get hash53(): number {
-    return (this.#a >>> 0) * 0x20_0000 + (this.#b & 0x1f_ffff)
+    return (this.#accumulatorA >>> 0) * 0x20_0000 + (this.#accumulatorB & 0x1f_ffff)
   }
 
   /** Returns the current hash as 16 hexadecimal digits. */
   toString(): string {
-    return hex(this.#a) + hex(this.#b)
+    return hex(this.#accumulatorA) + hex(this.#accumulatorB)
   }
 
   #mixWord(word: number): void {
-    const a = Math.imul(this.#a ^ word, 0x01000193)
-    this.#a = a ^ (a >>> 15)
-    const b = Math.imul(this.#b ^ this.#a ^ word, 0x85ebca6b)
-    this.#b = b ^ (b >>> 13)
+    const a = Math.imul(this.#accumulatorA ^ word, 0x01000193)
+    this.#accumulatorA = a ^ (a >>> 15)
+    const b = Math.imul(this.#accumulatorB ^ this.#accumulatorA ^ word, 0x85ebca6b)
+    this.#accumulatorB = b ^ (b >>> 13)
   }
 }
 

@@ -46,7 +46,7 @@ const stepKinds = [
 ] as const
 
 /** The ways in which a `cut` step can break a link. */
-const linkCuts: readonly Partial<Conditions>[] = [
+const linkFaults: readonly Partial<Conditions>[] = [
   { datagrams: false },
   { streams: false },
   { datagrams: false, streams: false },
@@ -114,7 +114,7 @@ function createChaosScenario(
       const beside = settings.beside === undefined ? undefined : await loadRelease(settings.beside)
       const faults = new FaultInjector(settings, config, beside, createLayer)
       const { cluster } = faults
-      cluster.assemble(progress)
+      cluster.startAndJoinAll(progress)
       faults.injectFaults()
       faults.endFaults()
       const endedMs = cluster.nowMs
@@ -280,7 +280,7 @@ class FaultInjector {
         )
         return
       case 'cut':
-        world.network.link(peer.index, other.index, pick(random, linkCuts) ?? {})
+        world.network.link(peer.index, other.index, pick(random, linkFaults) ?? {})
         return
       case 'clog':
         world.network.clog(peer.index, other.index, random.below(5_000))

@@ -7,7 +7,7 @@ import { rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
-const settleMs = 5_000
+const settleDelayMs = 5_000
 
 /** Mean interval between membership changes. */
 const churnIntervalMs = 250
@@ -34,14 +34,14 @@ export const churn: Scenario = {
     const latencyMs = settings.latencyMs ?? ([0.5, 1.5] as const)
     const conditions = { loss, latencyMs }
     const cluster = new Cluster({ peers, seed: settings.seed, conditions, config: { forgetAfterMs } })
-    const isAssembled = cluster.assemble(progress)
+    const isAssembled = cluster.startAndJoinAll(progress)
     const memory = new MemoryLeakCheck(cluster.world.checker.report)
     const detection = cluster.world.checker.add((context) => new DetectionCheck(context, detectionTimeoutMs))
     const writeKeys = (peer: BarePeer): void => {
       for (let key = 0; key < keysPerPeer; key++) peer.set(`key ${key}`, Uint8Array.of(0, key))
     }
     cluster.peers.forEach(writeKeys)
-    cluster.world.run(settleMs)
+    cluster.world.run(settleDelayMs)
     memory.measureBaseline()
     for (let change = 0; change < changes; change++) {
       // The first peer stays up, so that rejoining peers always find a seed.
@@ -60,7 +60,7 @@ export const churn: Scenario = {
     const endedMs = cluster.nowMs
     const isConverged = cluster.runUntilConverged(convergenceTimeoutMs)
     const convergedMs = rounded(cluster.nowMs - endedMs)
-    cluster.world.run(forgetAfterMs + settleMs)
+    cluster.world.run(forgetAfterMs + settleDelayMs)
     const up = cluster.peers.filter((peer) => peer.isUp)
     const remembered = up.reduce((sum, peer) => sum + peer.gossip.view.peers('dead').length, 0)
     if (remembered > 0) {
@@ -73,7 +73,7 @@ export const churn: Scenario = {
       writeKeys(peer)
     }
     const isWhole = cluster.runUntilConverged(convergenceTimeoutMs)
-    cluster.world.run(forgetAfterMs + settleMs)
+    cluster.world.run(forgetAfterMs + settleDelayMs)
     memory.compareWithBaseline()
     const { falseDeaths } = detection
     return cluster.outcome(

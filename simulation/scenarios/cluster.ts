@@ -28,7 +28,7 @@ const maxPeersWithoutBootstrap = 500
 const maxWatchedPairs = 40_000
 
 /** The initial sampling interval for the chart. It doubles whenever there are more than `maxSamples` points. */
-const sampleMs = 100
+const initialSampleIntervalMs = 100
 const maxSamples = 1_000
 
 /** Time limit for all peers to find each other. */
@@ -72,7 +72,7 @@ export class Cluster {
    * peer considers the second alive.
    */
   #curve: (readonly [number, number])[] = [[0, 0]]
-  #sampleMs = sampleMs
+  #sampleIntervalMs = initialSampleIntervalMs
   #previousTraffic = createTrafficCounters()
   /** Whether peers start without seeds, because the simulator is about to send them the full member list. */
   #awaitsBootstrap: boolean
@@ -108,7 +108,7 @@ export class Cluster {
   }
 
   /** Announces the scenario's next action to the animation recorder, if there is one. */
-  cue(action: Action): void {
+  announceAction(action: Action): void {
     this.#onCue?.({ ...action, world: this.world, peers: this.peers })
   }
 
@@ -134,7 +134,7 @@ export class Cluster {
    * Starts all peers within one second, and runs until they all know each other. Returns false if that times out. For
    * the rest of the run, `progress` is also called periodically with the virtual time.
    */
-  assemble(progress: ProgressLogger): boolean {
+  startAndJoinAll(progress: ProgressLogger): boolean {
     this.world.onProgress = () => {
       const sent = formatWithUnit(totalTraffic(this.world.traffic).messages, 'messages')
       progress(`${(this.nowMs / 1_000).toFixed(3)} s of virtual time, ${sent} sent`)
@@ -160,7 +160,7 @@ export class Cluster {
     // The first peer is the sender of `message` and can't receive its own message, so it gets one from the last peer.
     const forFirst = encodeBootstrapMessage(newPeers.toReversed(), this.#config)
     for (const [i, peer] of this.peers.entries()) {
-      peer.transport?.frameArrives(i === 0 ? forFirst : message, peerNameForIndex(0))
+      peer.transport?.receiveFrame(i === 0 ? forFirst : message, peerNameForIndex(0))
       if ((i + 1) % 1_000 === 0) progress(`${i + 1} peers know all others`)
     }
   }
@@ -203,12 +203,12 @@ export class Cluster {
   }
 
   #scheduleSample(): void {
-    this.world.time.after(this.#sampleMs * 1_000, {
+    this.world.time.after(this.#sampleIntervalMs * 1_000, {
       run: () => {
         this.#sample()
         if (this.#curve.length > maxSamples) {
           this.#curve = this.#curve.filter((_, i) => i % 2 === 0)
-          this.#sampleMs *= 2
+          this.#sampleIntervalMs *= 2
         }
         this.#scheduleSample()
       },

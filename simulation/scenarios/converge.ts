@@ -9,7 +9,7 @@ import { totalTraffic } from '../world/traffic.js'
 const updateIntervalMs = 500
 
 /** The delay before the first update, which lets the traffic from joining die down. */
-const settleMs = 10_000
+const warmUpMs = 10_000
 
 /** Time limit for all updates to reach all peers. */
 const deliveryTimeoutMs = 60_000
@@ -31,8 +31,8 @@ export const converge: Scenario = {
       conditions: { loss, latencyMs: settings.latencyMs ?? [0.5, 1.5] },
       onCue,
     })
-    const isAssembled = cluster.assemble(progress)
-    cluster.world.run(settleMs)
+    const isAssembled = cluster.startAndJoinAll(progress)
+    cluster.world.run(warmUpMs)
     cluster.takeTraffic()
     const startMs = cluster.nowMs
     const setAtMs: number[] = []
@@ -48,7 +48,7 @@ export const converge: Scenario = {
       setAtMs.push(cluster.nowMs)
       const origin = cluster.peers[cluster.random.below(peers)] as BarePeer
       const key = `u${update}`
-      cluster.cue({ kind: 'set', origin, key, value })
+      cluster.announceAction({ kind: 'set', origin, key, value })
       origin.set(key, value)
       cluster.world.run(updateIntervalMs)
       progress(`update ${update + 1} of ${updates}: ${reached} of ${(update + 1) * (peers - 1)} reached`)

@@ -6,7 +6,7 @@ import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
-const settleMs = 10_000
+const warmUpMs = 10_000
 
 /** Time limit for all peers to detect a crash. */
 const detectionTimeoutMs = 30_000
@@ -44,9 +44,9 @@ export const crash: Scenario = {
     })
     const stalledMs = ({ index }: ObservedPeer): number => cluster.peers[index]?.machine.stalledMs ?? 0
     const detection = cluster.world.checker.add((context) => new DetectionCheck(context, detectionTimeoutMs, stalledMs))
-    const isAssembled = cluster.assemble(progress)
-    cluster.world.run(settleMs)
-    const falseBefore = { verdicts: detection.falseVerdicts, deaths: detection.falseDeaths }
+    const isAssembled = cluster.startAndJoinAll(progress)
+    cluster.world.run(warmUpMs)
+    const falseBefore = { verdicts: detection.falseDeathReports, deaths: detection.falseDeaths }
     const startMs = cluster.nowMs
     for (const peer of cluster.peers.slice(0, Math.round(peers * pausing))) scheduleRandomStalls(cluster, peer)
     const detectMs: number[] = []
@@ -54,9 +54,9 @@ export const crash: Scenario = {
     for (let i = 0; i < crashes; i++) {
       const victim = cluster.peers[cluster.random.below(peers)] as BarePeer
       detection.recordCrash(victim, cluster.world.up())
-      cluster.cue({ kind: 'crash', victim })
+      cluster.announceAction({ kind: 'crash', victim })
       victim.crash()
-      const death = detection.deaths.at(-1)
+      const death = detection.crashes.at(-1)
       const isNoticed = cluster.world.runUntil(() => death?.waiting.size === 0, detectionTimeoutMs + 2_000)
       isConverged &&= isNoticed
       detectMs.push(Math.max(0, ...(death?.detectionTimesMs ?? [])))
@@ -70,7 +70,7 @@ export const crash: Scenario = {
       cluster.world.run(Math.min(10_000, untilMs - cluster.nowMs))
       progress(`${Math.round((cluster.nowMs - startMs) / 1_000)} of ${settings.seconds} s`)
     }
-    const all = detection.deaths.flatMap((death) => death.detectionTimesMs).sort((a, b) => a - b)
+    const all = detection.crashes.flatMap((death) => death.detectionTimesMs).sort((a, b) => a - b)
     const detectP50Ms = rounded(quantile(detectMs, 0.5))
     return cluster.outcome(
       {
@@ -80,10 +80,10 @@ export const crash: Scenario = {
         detectP50Ms,
         detectMaxMs: rounded(detectMs.at(-1) ?? 0),
         detectWithStallsMaxMs: rounded(
-          Math.max(0, ...detection.deaths.map((death) => death.lastDetectionWithStallsMs)),
+          Math.max(0, ...detection.crashes.map((death) => death.lastDetectionWithStallsMs)),
         ),
         falseDeaths: detection.falseDeaths - falseBefore.deaths,
-        falseVerdicts: detection.falseVerdicts - falseBefore.verdicts,
+        falseVerdicts: detection.falseDeathReports - falseBefore.verdicts,
         peerHours: rounded(((cluster.nowMs - startMs) / 3_600_000) * peers),
       },
       isConverged,

@@ -10,18 +10,18 @@ export class DeathCounter {
    * back.
    */
   readonly #flapCounts = new Map<Telepathine, number>()
-  #droppedMs: number | null = null
+  #firstDeclaredDeadMs: number | null = null
   #falseDeaths = 0
-  #falseDeathsAtSick = 0
+  #falseDeathsBySickPeer = 0
 
   constructor(sim: Simulation, sick: Telepathine) {
     const startMs = sim.now()
     for (const peer of sim.peers) {
       peer.on('peer:stop', (name) => {
-        if (peer === sick) this.#falseDeathsAtSick++
+        if (peer === sick) this.#falseDeathsBySickPeer++
         else if (name !== sick.name) this.#falseDeaths++
         else {
-          this.#droppedMs ??= rounded(sim.now() - startMs)
+          this.#firstDeclaredDeadMs ??= rounded(sim.now() - startMs)
           this.#flapCounts.set(peer, this.#flapCounts.get(peer) ?? 0)
         }
       })
@@ -34,13 +34,13 @@ export class DeathCounter {
 
   sickPeerStats(): Pick<FaultResults, 'droppedMs' | 'droppedBy' | 'flaps'> {
     return {
-      droppedMs: this.#droppedMs,
+      droppedMs: this.#firstDeclaredDeadMs,
       droppedBy: this.#flapCounts.size,
       flaps: Math.max(0, ...this.#flapCounts.values()),
     }
   }
 
   healthyPeerStats(): Pick<FaultResults, 'falseDeaths' | 'falseDeathsAtSick'> {
-    return { falseDeaths: this.#falseDeaths, falseDeathsAtSick: this.#falseDeathsAtSick }
+    return { falseDeaths: this.#falseDeaths, falseDeathsAtSick: this.#falseDeathsBySickPeer }
   }
 }

@@ -38,10 +38,10 @@ const maxBurstCalls = 60
 const maxPending = 40
 const maxTimeoutMs = 3_000
 /** All calls must settle within this time after the last fault. */
-const settleMs = 60_000
+const callSettleTimeoutMs = 60_000
 
 /** The ways in which a `cut` step can break a link. */
-const linkCuts: readonly Partial<Conditions>[] = [
+const linkFaults: readonly Partial<Conditions>[] = [
   { datagrams: false },
   { streams: false },
   { datagrams: false, streams: false },
@@ -123,7 +123,7 @@ class DispatchRun {
       const index = random.below(this.#nodes.length)
       if (randomChance(random, 0.9)) this.#makeRandomCalls(index, random)
       else this.#step(pick(random, this.#stepKinds), index, random)
-      progress(`${this.#stepsDone} of ${this.#maxSteps} steps, ${this.#check.settled} calls settled`)
+      progress(`${this.#stepsDone} of ${this.#maxSteps} steps, ${this.#check.settledCount} calls settled`)
     }
   }
 
@@ -132,7 +132,7 @@ class DispatchRun {
     this.sim.heal()
     this.sim.network.set({ latencyMs: [0.5, 1.5], loss: 0, duplication: 0, reordering: 0, corruption: 0 })
     for (const [index, { isUp }] of this.#nodes.entries()) if (!isUp) this.#restart(index)
-    await this.sim.run(settleMs)
+    await this.sim.run(callSettleTimeoutMs)
     this.#checkDispatchers()
     for (const [index, node] of this.#nodes.entries())
       this.#check.checkIdle(this.#getPeerName(index), this.#getGauges(node))
@@ -256,7 +256,7 @@ class DispatchRun {
       const startMs = this.sim.now()
       const peer = this.sim.peers[index]
       const caller = this.#getPeerName(index)
-      this.#check.made({ id, caller, idempotent, dueMs: startMs + timeout })
+      this.#check.recordCall({ id, caller, idempotent, dueMs: startMs + timeout })
       const recordOutcome = (outcome: string, settled: Parameters<DispatchCheck['recordOutcome']>[1]): void => {
         // Ignore outcomes from a peer instance that was replaced by a restart.
         if (this.sim.peers[index] !== peer) return
@@ -282,7 +282,7 @@ class DispatchRun {
       case 'partition':
         return this.sim.partition(shuffle(random, [...this.#nodes.keys()]).slice(0, 1 + other))
       case 'cut':
-        return network.link(index, other, pick(random, linkCuts) ?? {})
+        return network.link(index, other, pick(random, linkFaults) ?? {})
       case 'clog':
         return network.clog(index, other, random.below(3_000))
       case 'weather': {

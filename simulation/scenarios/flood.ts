@@ -33,7 +33,7 @@ export class Flood {
   readonly #untilMs: number
   readonly #maxUpdatesPerPeer: number
   #receivedBytes = 0
-  #newBytes = 0
+  #usefulBytes = 0
 
   constructor(cluster: Cluster, settings: { everyMs: number; valueBytes: number; untilMs: number; updates: number }) {
     this.#cluster = cluster
@@ -56,7 +56,7 @@ export class Flood {
       const writer = notice.kind === 'set' ? byName.get(notice.peer) : undefined
       if (notice.kind !== 'set' || writer === undefined) return
       writer.receivedCounts[observer.index] = readUpdateNumber(notice.value)
-      if (writer.peer !== observer) this.#newBytes += notice.value.length
+      if (writer.peer !== observer) this.#usefulBytes += notice.value.length
     }
     cluster.world.onDelivery = (_, bytes) => (this.#receivedBytes += bytes.length)
     for (const writer of this.writers) this.#scheduleUpdate(writer)
@@ -66,8 +66,8 @@ export class Flood {
    * The traffic overhead: total bytes received, divided by the bytes of values that were new to their receivers. It is
    * 0 until a value arrives.
    */
-  get movedPerNewByte(): number {
-    return this.#newBytes === 0 ? 0 : this.#receivedBytes / this.#newBytes
+  get trafficOverhead(): number {
+    return this.#usefulBytes === 0 ? 0 : this.#receivedBytes / this.#usefulBytes
   }
 
   /**

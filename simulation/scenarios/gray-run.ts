@@ -55,7 +55,7 @@ export class GrayFailureRun {
   #routingKeyCount = 0
   #writeCount = 0
   /** The time of the write that the sick peer hasn't received yet. */
-  #writtenAtMs: number | undefined
+  #pendingWriteAtMs: number | undefined
   #slowestWriteMs = 0
 
   constructor(options: SimulationOptions, sick: number, progress: ProgressLogger) {
@@ -86,7 +86,7 @@ export class GrayFailureRun {
     this.#inject(fault)
     for (let ms = 0; ms < seconds * 1_000; ms += stepMs) {
       this.#makeCalls()
-      if (this.#writtenAtMs === undefined) this.#write()
+      if (this.#pendingWriteAtMs === undefined) this.#write()
       await this.#step(`${Math.floor(ms / 1_000)} of ${seconds} s`)
     }
     this.#endWrite()
@@ -147,13 +147,13 @@ export class GrayFailureRun {
    */
   #write(): void {
     const { least, step, count } = valueBytes
-    this.#writtenAtMs = this.sim.now()
+    this.#pendingWriteAtMs = this.sim.now()
     this.#healthyPeers[0]?.set('value', 'x'.repeat(least + step * (this.#writeCount++ % count)))
   }
 
   #endWrite(): void {
-    this.#slowestWriteMs = Math.max(this.#slowestWriteMs, this.sim.now() - (this.#writtenAtMs ?? Infinity))
-    this.#writtenAtMs = undefined
+    this.#slowestWriteMs = Math.max(this.#slowestWriteMs, this.sim.now() - (this.#pendingWriteAtMs ?? Infinity))
+    this.#pendingWriteAtMs = undefined
   }
 }
 

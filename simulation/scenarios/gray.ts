@@ -10,7 +10,7 @@ import type { Scenario } from './scenario.js'
 const blocked: ConditionChanges = { datagrams: false, streams: false }
 const lossy: ConditionChanges = { loss: 0.8 }
 /** The minimum MTU for IPv6, which is common in tunnels. */
-const tunnel: ConditionChanges = { mtu: 1_280 }
+const tunnelMtu: ConditionChanges = { mtu: 1_280 }
 
 const faults: readonly GrayFault[] = [
   { name: 'deaf', inbound: blocked },
@@ -18,7 +18,7 @@ const faults: readonly GrayFault[] = [
   { name: 'loss-in', inbound: lossy },
   { name: 'loss-out', outbound: lossy },
   { name: 'hole', inbound: blocked, outbound: blocked, hitsOneLink: true },
-  { name: 'mtu', inbound: tunnel, outbound: tunnel },
+  { name: 'mtu', inbound: tunnelMtu, outbound: tunnelMtu },
 ]
 
 /**

@@ -6,7 +6,7 @@ import type { Scenario } from './scenario.js'
 import { totalTraffic } from '../world/traffic.js'
 
 /** The delay before measuring, which lets the traffic from joining die down. */
-const settleMs = 15_000
+const warmUpMs = 15_000
 
 /** An idle peer's traffic budget by class, which is independent of cluster size. */
 const bytesPerSecond = { news: 500, repair: 2_000, liveness: 3_500 }
@@ -21,9 +21,9 @@ export const idle: Scenario = {
     const seconds = settings.seconds ?? 30
     const latencyMs = settings.latencyMs ?? ([0.5, 1.5] as const)
     const cluster = new Cluster({ peers, seed: settings.seed, conditions: { loss, latencyMs } })
-    const isAssembled = cluster.assemble(progress)
+    const isAssembled = cluster.startAndJoinAll(progress)
     const assembledMs = cluster.nowMs
-    cluster.world.run(settleMs)
+    cluster.world.run(warmUpMs)
     cluster.world.checker.add((context) => new TrafficLimitsCheck(context, { bytesPerSecond }))
     cluster.takeTraffic()
     const steps = cluster.world.time.steps

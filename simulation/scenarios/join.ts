@@ -3,7 +3,7 @@ import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
-const settleMs = 5_000
+const warmUpMs = 5_000
 
 /** The delay after each join. */
 const joinIntervalMs = 2_000
@@ -25,11 +25,11 @@ export const join: Scenario = {
     const joins = settings.times ?? 10
     const latencyMs = settings.latencyMs ?? ([0.5, 1.5] as const)
     const cluster = new Cluster({ peers, seed: settings.seed, conditions: { loss, latencyMs }, onCue })
-    let isConverged = cluster.assemble(progress)
+    let isConverged = cluster.startAndJoinAll(progress)
     for (const peer of cluster.peers) {
       for (let key = 0; key < keys; key++) peer.set(`key ${key}`, new Uint8Array(valueBytes).fill(key))
     }
-    cluster.world.run(settleMs)
+    cluster.world.run(warmUpMs)
     const knownByAllMs: number[] = []
     const knowsAllMs: number[] = []
     const discoveredMs: number[] = []
@@ -50,7 +50,7 @@ export const join: Scenario = {
         // Only the original peers have keys.
         if (notice.kind === 'set' && observer === joiner && ++values === peers * keys) knowsMs = elapsedMs
       }
-      cluster.cue({ kind: 'join', joiner, keys: peers * keys })
+      cluster.announceAction({ kind: 'join', joiner, keys: peers * keys })
       cluster.start(joiner)
       const isComplete = cluster.world.runUntil(
         () => knownMs > 0 && knowsMs > 0 && cluster.isMembershipComplete(),

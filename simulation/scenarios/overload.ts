@@ -4,7 +4,7 @@ import { Flood, type FloodWriter } from './flood.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
-const settleMs = 5_000
+const warmUpMs = 5_000
 
 /** Mean interval between a peer's updates, each of which has `valueBytes` bytes. */
 const updateIntervalMs = 10
@@ -34,8 +34,8 @@ export const overload: Scenario = {
     const seconds = settings.seconds ?? 20
     const latencyMs = settings.latencyMs ?? ([0.5, 1.5] as const)
     const cluster = new Cluster({ peers, seed: settings.seed, conditions: { loss, latencyMs } })
-    const isAssembled = cluster.assemble(progress)
-    cluster.world.run(settleMs)
+    const isAssembled = cluster.startAndJoinAll(progress)
+    cluster.world.run(warmUpMs)
     for (const { index } of cluster.peers) cluster.world.network.throttle(index, { sendBytesPerSecond })
     const floodMs = seconds * 1_000
     const untilMs = cluster.nowMs + floodMs
@@ -47,7 +47,7 @@ export const overload: Scenario = {
       cluster.world.run(Math.min(sampleIntervalMs, untilMs - cluster.nowMs))
       stale.push(flood.staleness())
       const words =
-        `${sum(flood, acceptedCount)} accepted, ${sum(flood, slowedCount)} slowed, ` +
+        `${sum(flood, acceptedCount)} accepted, ${sum(flood, backpressureCount)} slowed, ` +
         `${sum(flood, rejectedCount)} rejected`
       progress(`${Math.round((floodMs - untilMs + cluster.nowMs) / 1_000)} of ${seconds} s: ${words}`)
     }
@@ -69,7 +69,7 @@ export const overload: Scenario = {
         loss,
         seconds,
         accepted: sum(flood, acceptedCount),
-        slowed: sum(flood, slowedCount),
+        slowed: sum(flood, backpressureCount),
         refused: sum(flood, rejectedCount),
         spreadPerPeerPerSecond: rounded(known.reduce((total, count) => total + count, 0) / peers / seconds),
         staleP50Ms: rounded(quantile(all, 0.5)),
@@ -82,7 +82,7 @@ export const overload: Scenario = {
         spreadFairness: fairness(known),
         newsBytesPerPeerPerSecond: rounded(news.bytes / peers / seconds),
         repairBytesPerPeerPerSecond: rounded(repair.bytes / peers / seconds),
-        movedPerNewByte: rounded(flood.movedPerNewByte),
+        movedPerNewByte: rounded(flood.trafficOverhead),
         cutOff,
         convergedMs: rounded(cluster.nowMs - endedMs),
       },
@@ -93,7 +93,7 @@ export const overload: Scenario = {
 }
 
 const acceptedCount = ({ setAtMs }: FloodWriter): number => setAtMs.length
-const slowedCount = ({ slowed }: FloodWriter): number => slowed
+const backpressureCount = ({ slowed }: FloodWriter): number => slowed
 const rejectedCount = ({ rejected }: FloodWriter): number => rejected
 
 function sum(flood: Flood, of: (writer: FloodWriter) => number): number {

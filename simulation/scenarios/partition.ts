@@ -4,7 +4,7 @@ import { rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
-const settleMs = 5_000
+const warmUpMs = 5_000
 
 /**
  * Time limit for the two sides of the partition to declare each other dead. `convergenceTimeoutMs` applies once the
@@ -26,23 +26,23 @@ export const partition: Scenario = {
     const seconds = settings.seconds ?? 30
     const latencyMs = settings.latencyMs ?? ([0.5, 1.5] as const)
     const cluster = new Cluster({ peers, seed: settings.seed, conditions: { loss, latencyMs }, onCue })
-    const isAssembled = cluster.assemble(progress)
-    cluster.world.run(settleMs)
+    const isAssembled = cluster.startAndJoinAll(progress)
+    cluster.world.run(warmUpMs)
     const one = cluster.peers.filter(({ index }) => index % 3 === 0)
     const other = cluster.peers.filter(({ index }) => index % 3 !== 0)
-    cluster.cue({ kind: 'cut', sides: [one, other] })
+    cluster.announceAction({ kind: 'cut', sides: [one, other] })
     cluster.world.network.partition(one.map(({ index }) => index))
     const partitionedAtMs = cluster.nowMs
     const isAlone = (side: readonly BarePeer[]): boolean => side.every((peer) => peer.live().length === side.length - 1)
     const isSplit = cluster.world.runUntil(() => isAlone(one) && isAlone(other), detectionTimeoutMs)
     const splitMs = rounded(cluster.nowMs - partitionedAtMs)
     progress(`partitioned: detected by all after ${splitMs} ms`)
-    cluster.cue({ kind: 'write', keys })
+    cluster.announceAction({ kind: 'write', keys })
     for (const peer of cluster.peers) {
       for (let key = 0; key < keys; key++) peer.set(`key ${key}`, Uint8Array.of(peer.index & 255, key))
     }
     cluster.world.run(Math.max(0, seconds * 1_000 - splitMs))
-    cluster.cue({ kind: 'heal' })
+    cluster.announceAction({ kind: 'heal' })
     cluster.world.network.heal()
     const healedMs = cluster.nowMs
     const isTogether = cluster.world.runUntil(() => cluster.isMembershipComplete(), convergenceTimeoutMs)

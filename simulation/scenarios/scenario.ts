@@ -29,7 +29,7 @@ export interface Settings {
 }
 
 /** The CLI options that set {@link Settings.times}. A scenario accepts at most one of them. */
-export const timesOptions: readonly string[] = ['updates', 'crashes', 'joins']
+export const repeatCountOptions: readonly string[] = ['updates', 'crashes', 'joins']
 
 /** Result of a run. */
 export interface Outcome {

@@ -74,7 +74,7 @@ export class SharedMapsLayer {
       )
     }
     for (const peer of cluster.peers) {
-      peer.layer = (notices) => {
+      peer.onLayerNotices = (notices) => {
         if (runsCurrentRelease(peer)) this.#getState(peer).tracked.handleNotices(notices)
         else this.#hadOldRelease = true
       }

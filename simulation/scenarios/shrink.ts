@@ -1,4 +1,4 @@
-import { timesOptions, type Outcome, type Scenario, type Settings } from './scenario.js'
+import { repeatCountOptions, type Outcome, type Scenario, type Settings } from './scenario.js'
 
 /** The kinds of step to try removing, starting with those that make a run hardest to understand. */
 const removableKinds = [
@@ -68,7 +68,7 @@ export function formatReplayCommand(scenario: Scenario, settings: Settings, comm
   if (settings.peers !== undefined) words.push(`--peers ${settings.peers}`)
   if (settings.loss !== undefined) words.push(`--loss ${settings.loss}`)
   if (settings.latencyMs !== undefined) words.push(`--latency ${settings.latencyMs.join(',')}`)
-  const times = scenario.options.find((option) => timesOptions.includes(option))
+  const times = scenario.options.find((option) => repeatCountOptions.includes(option))
   if (settings.times !== undefined && times !== undefined) words.push(`--${times} ${settings.times}`)
   if (settings.seconds !== undefined) words.push(`--seconds ${settings.seconds}`)
   if (settings.pausing !== undefined) words.push(`--pausing ${settings.pausing}`)

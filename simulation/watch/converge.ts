@@ -31,12 +31,12 @@ export class ConvergeRecorder implements Recorder {
     if (cue.kind !== 'set') return
     this.#finishUpdates((update) => update.isOver)
     this.#inFlight.set(cue.key, new RecordedUpdate(cue, ++this.#updateCount))
-    cue.world.tap ??= new Wiretap(cue.world, {
-      sent: (message) => this.#inFlight.forEach((update) => update.sent(message)),
-      lost: (message) => this.#inFlight.forEach((update) => update.lost(message)),
-      delivered: (message) => this.#inFlight.forEach((update) => update.delivered(message)),
-      noticed: (peer, notice, carrier) => {
-        if (notice.kind === 'set') this.#inFlight.get(notice.key)?.reached(peer.index, carrier)
+    cue.world.wiretap ??= new Wiretap(cue.world, {
+      sent: (message) => this.#inFlight.forEach((update) => update.onSent(message)),
+      lost: (message) => this.#inFlight.forEach((update) => update.onLost(message)),
+      delivered: (message) => this.#inFlight.forEach((update) => update.onDelivered(message)),
+      onNotice: (peer, notice, carrier) => {
+        if (notice.kind === 'set') this.#inFlight.get(notice.key)?.onValueArrived(peer.index, carrier)
       },
     })
   }
@@ -50,7 +50,7 @@ export class ConvergeRecorder implements Recorder {
     for (const [key, update] of this.#inFlight) {
       if (!isOver(update)) continue
       this.#inFlight.delete(key)
-      if (update.tookMs > (this.#slowest?.tookMs ?? -1)) this.#slowest = update
+      if (update.propagationMs > (this.#slowest?.propagationMs ?? -1)) this.#slowest = update
     }
   }
 }
@@ -89,16 +89,16 @@ class RecordedUpdate {
   readonly #version: number
   readonly #peersWithoutValue: Set<number>
   /** All of the broadcast's messages. `#lost` and `#arrived` are subsets of these. */
-  readonly #sent: TappedMessage[] = []
-  readonly #lost: TappedMessage[] = []
-  readonly #arrived: TappedMessage[] = []
+  readonly #sentMessages: TappedMessage[] = []
+  readonly #lostMessages: TappedMessage[] = []
+  readonly #arrivedMessages: TappedMessage[] = []
   #broadcastEndMs = 0
   /** The latest {@link HeartbeatHint} for each pair of peers, keyed by the string `<receiver> <sender>`. */
   readonly #hints = new Map<string, HeartbeatHint>()
   readonly #repairs: Repair[] = []
-  readonly #reachedMs: number[] = []
+  readonly #arrivalTimesMs: number[] = []
   /** The send times of lost messages that would have helped anti-entropy deliver the update. */
-  readonly #repairLossesMs: number[] = []
+  readonly #repairLossTimesMs: number[] = []
 
   constructor(cue: Cue & { kind: 'set' }, number: number) {
     const { origin, peers, value } = cue
@@ -112,7 +112,7 @@ class RecordedUpdate {
     this.#builder.setState(origin.index, states.origin)
   }
 
-  get tookMs(): number {
+  get propagationMs(): number {
     return this.#peersWithoutValue.size > 0 ? Infinity : this.#builder.lastChangeMs - this.#builder.startMs
   }
 
@@ -121,35 +121,35 @@ class RecordedUpdate {
   }
 
   get #isBroadcastOver(): boolean {
-    return this.#sent.length === this.#lost.length + this.#arrived.length
+    return this.#sentMessages.length === this.#lostMessages.length + this.#arrivedMessages.length
   }
 
   // ---- Recording
 
-  sent(message: TappedMessage): void {
-    if (this.#isInBroadcast(message)) this.#sent.push(message)
+  onSent(message: TappedMessage): void {
+    if (this.#isInBroadcast(message)) this.#sentMessages.push(message)
   }
 
-  lost(message: TappedMessage): void {
-    if (this.#isRepairMessage(message)) this.#repairLossesMs.push(message.sentMs)
+  onLost(message: TappedMessage): void {
+    if (this.#isRepairMessage(message)) this.#repairLossTimesMs.push(message.sentMs)
     if (!this.#isInBroadcast(message)) return
-    this.#lost.push(message)
+    this.#lostMessages.push(message)
     this.#broadcastEndMs = this.#builder.nowMs
     this.#builder.drawMessage(message, 'bad')
     if (this.#peersWithoutValue.has(message.to)) this.#builder.setState(message.to, states.lost)
   }
 
-  delivered(message: TappedMessage): void {
+  onDelivered(message: TappedMessage): void {
     if (message.kind === 'heartbeat' && this.#peersWithoutValue.has(message.to)) this.#recordHint(message)
     if (!this.#isInBroadcast(message)) return
-    this.#arrived.push(message)
+    this.#arrivedMessages.push(message)
     this.#broadcastEndMs = this.#builder.nowMs
     this.#builder.drawMessage(message, 'good')
   }
 
-  reached(peer: number, carrier: TappedMessage | undefined): void {
+  onValueArrived(peer: number, carrier: TappedMessage | undefined): void {
     if (!this.#peersWithoutValue.delete(peer)) return
-    this.#reachedMs.push(this.#builder.nowMs)
+    this.#arrivalTimesMs.push(this.#builder.nowMs)
     this.#builder.setState(peer, carrier?.kind === 'delta' ? states.repaired : states.broadcast)
     if (carrier?.kind !== 'delta') return
     const exchange: TappedMessage[] = []
@@ -160,7 +160,7 @@ class RecordedUpdate {
     const [first = carrier] = exchange
     const hint = this.#hints.get(`${peer} ${carrier.from}`)
     const isHinted = first.from === peer && (hint?.heartbeat.arrivedMs ?? Infinity) <= first.sentMs
-    const losses = this.#lost.filter(({ to }) => to === peer)
+    const losses = this.#lostMessages.filter(({ to }) => to === peer)
     this.#repairs.push({ peer, exchange, hint: isHinted ? hint : undefined, losses })
   }
 
@@ -196,9 +196,10 @@ class RecordedUpdate {
     const repair = this.#pickRepairToExplain()
     if (repair !== undefined) this.#describeRepair(repair)
     const [broadcast, repaired] = [builder.count(states.broadcast), builder.count(states.repaired)]
-    const who = this.#peersWithoutValue.size === 0 ? 'All' : `Only ${this.#reachedMs.length}`
-    if (who === 'All' && repaired === 0) builder.conclude('All have it by broadcast. To see a repair, raise --loss.')
-    else builder.conclude(`${who} have it: ${broadcast} by broadcast, ${repaired} by anti-entropy.`)
+    const who = this.#peersWithoutValue.size === 0 ? 'All' : `Only ${this.#arrivalTimesMs.length}`
+    if (who === 'All' && repaired === 0)
+      builder.addClosingCaption('All have it by broadcast. To see a repair, raise --loss.')
+    else builder.addClosingCaption(`${who} have it: ${broadcast} by broadcast, ${repaired} by anti-entropy.`)
     const part = `update ${this.#updateNumber} of ${updates}${updates > 1 ? ', the slowest' : ''}`
     return builder.episode(part, states, states.waiting)
   }
@@ -217,12 +218,12 @@ class RecordedUpdate {
   #describeBroadcast(): void {
     const builder = this.#builder
     const { index } = this.#cue.origin
-    const own = this.#sent.filter(({ from }) => from === index)
+    const own = this.#sentMessages.filter(({ from }) => from === index)
     const first = own.filter(({ sentMs }) => sentMs === own[0]?.sentMs)
     const heads = formatCount(new Set(first.map(({ to }) => to)).size, 'peer')
     const set = `Peer ${index} sets a key, version ${this.#version} of its log. It goes to ${heads}.`
     builder.addCaption('set', set, [index], builder.startMs)
-    const relayed = this.#sent.filter(({ from }) => from !== index)
+    const relayed = this.#sentMessages.filter(({ from }) => from !== index)
     const relays = formatCount(new Set(relayed.map(({ from }) => from)).size, 'relay')
     const repeat = own[first.length]
     if (repeat !== undefined) {
@@ -231,13 +232,13 @@ class RecordedUpdate {
     } else if (relayed[0] !== undefined) {
       builder.addCaption('copy', `It travels on through ${relays}, by two routes to each peer.`, [], relayed[0].sentMs)
     }
-    if (!this.#isBroadcastOver || this.#sent.length === 0) return
+    if (!this.#isBroadcastOver || this.#sentMessages.length === 0) return
     // A broadcast message that is sent over a connection can arrive seconds late, long after anti-entropy has started.
     const repairsMs = this.#repairs.map(({ hint, exchange }) => (hint?.heartbeat ?? exchange[0])?.sentMs ?? Infinity)
     const atMs = Math.min(this.#broadcastEndMs, ...repairsMs)
     const countOf = (messages: readonly TappedMessage[]): number =>
       messages.filter(({ sentMs }) => sentMs <= atMs).length
-    const lost = `${countOf(this.#lost)} of ${formatCount(countOf(this.#sent), 'datagram')} lost`
+    const lost = `${countOf(this.#lostMessages)} of ${formatCount(countOf(this.#sentMessages), 'datagram')} lost`
     const when = atMs < this.#broadcastEndMs ? 'So far' : 'The broadcast ends'
     builder.addCaption('over', `${when}: ${lost}. No sender notices.`, [], atMs)
   }
@@ -251,7 +252,7 @@ class RecordedUpdate {
     const lost = losses.filter(({ sentMs }) => sentMs <= missedMs)
     let why = lost.length > 0 ? `${formatCount(lost.length, 'datagram')} to it got lost` : 'no datagram has arrived'
     if (lost.length === 1) why += ', and no other arrived'
-    if (this.#arrived.some(({ to, arrivedMs = 0 }) => to === peer && arrivedMs <= missedMs)) {
+    if (this.#arrivedMessages.some(({ to, arrivedMs = 0 }) => to === peer && arrivedMs <= missedMs)) {
       why = 'it must first get the earlier entries'
     }
     builder.addCaption('missed', `Peer ${peer} lacks it: ${why}.`, [peer], missedMs)
@@ -266,9 +267,9 @@ class RecordedUpdate {
       builder.captionMessage(`step ${i}`, this.#describe(message, last), message, 'warn', label)
     }
     const repairedMs = last.arrivedMs as number
-    const left = this.#peersWithoutValue.size + this.#reachedMs.filter((ms) => ms > repairedMs).length
+    const left = this.#peersWithoutValue.size + this.#arrivalTimesMs.filter((ms) => ms > repairedMs).length
     if (left === 0) return
-    const setbacks = this.#repairLossesMs.filter((ms) => ms > repairedMs).length
+    const setbacks = this.#repairLossTimesMs.filter((ms) => ms > repairedMs).length
     const others = left === 1 ? 'The last peer waits longer' : 'The others wait longer'
     const rest =
       setbacks > 0 ? `${others}: ${setbacks} more got lost` : `Still without it: ${formatCount(left, 'peer')}`

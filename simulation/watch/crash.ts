@@ -18,7 +18,7 @@ const states = {
 const sampleIntervalMs = 20
 
 /** The phi value from which the animation says that phi is rising, because its gauge visibly moves. */
-const risingPhi = 0.6
+const risingPhiThreshold = 0.6
 
 /** Records the first crash in the `crash` scenario. */
 export class CrashRecorder implements Recorder {
@@ -43,7 +43,7 @@ class RecordedCrash {
   readonly #builder: EpisodeBuilder
   /** Maps each of the crashed peer's observers to a function that records the observer's phi value. */
   readonly #observers = new Map<BarePeer, (phi: number) => void>()
-  #suspectedMs: number | undefined
+  #suspectedAtMs: number | undefined
 
   constructor(cue: Cue & { kind: 'crash' }) {
     const { victim, peers, world } = cue
@@ -60,8 +60,8 @@ class RecordedCrash {
     builder.addCaption('crash', `Peer ${victim.index} falls silent. Its heartbeats went to ${observers}.`, [
       victim.index,
     ])
-    world.tap = new Wiretap(world, {
-      noticed: ({ index }, notice, carrier) => this.#onNotice(peers[index] as BarePeer, notice, carrier),
+    world.wiretap = new Wiretap(world, {
+      onNotice: ({ index }, notice, carrier) => this.#onNotice(peers[index] as BarePeer, notice, carrier),
     })
     world.time.after(0, { run: () => this.#sample() })
   }
@@ -69,21 +69,21 @@ class RecordedCrash {
   episode(crashes: number): Episode {
     const [knowing, others] = [this.#builder.count(states.knows), this.#cue.peers.length - 1]
     const who = knowing === others ? 'Every survivor knows' : `Only ${knowing} of ${others} survivors know`
-    this.#builder.conclude(`${who} that peer ${this.#cue.victim.index} is dead.`)
+    this.#builder.addClosingCaption(`${who} that peer ${this.#cue.victim.index} is dead.`)
     return this.#builder.episode(`crash 1 of ${crashes}`, states, states.unaware)
   }
 
   #sample(): void {
     const { victim, world } = this.#cue
     if (victim.isUp) {
-      world.tap = undefined
+      world.wiretap = undefined
       return
     }
     for (const [observer, record] of this.#observers) {
       if (this.#builder.stateOf(observer.index) === states.knows) continue
       const phi = this.#phiAt(observer)
       record(phi)
-      if (phi < risingPhi) continue
+      if (phi < risingPhiThreshold) continue
       this.#builder.addCaption('rising', 'No heartbeat arrives. Phi measures how unlikely that is, and rises.', [
         victim.index,
       ])
@@ -109,7 +109,7 @@ class RecordedCrash {
   #onSuspected(peer: BarePeer): void {
     const phi = this.#phiAt(peer)
     this.#observers.get(peer)?.(phi)
-    this.#suspectedMs ??= this.#builder.nowMs
+    this.#suspectedAtMs ??= this.#builder.nowMs
     const reading = `Phi is ${phi.toFixed(1)} at peer ${peer.index}, past the threshold ${defaultConfig.phiThreshold}`
     this.#builder.addCaption('suspected', `${reading}: it suspects ${this.#cue.victim.index}.`, [peer.index])
   }
@@ -117,7 +117,7 @@ class RecordedCrash {
   #onDeclaredDead(peer: BarePeer): void {
     const builder = this.#builder
     const { victim, peers } = this.#cue
-    const waited = formatTime(builder.nowMs - (this.#suspectedMs ?? builder.startMs))
+    const waited = formatTime(builder.nowMs - (this.#suspectedAtMs ?? builder.startMs))
     const text = `No refutation for ${waited}: peer ${peer.index} declares it dead.`
     if (!builder.addCaption('declared', text, [peer.index])) return
     const suspicions = peer.gossip.view

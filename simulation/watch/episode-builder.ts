@@ -70,7 +70,7 @@ export class EpisodeBuilder {
   }
 
   /** Adds the closing caption, which appears after all state changes and all other captions. */
-  conclude(text: string): void {
+  addClosingCaption(text: string): void {
     const saidMs = Math.max(...[...this.#captions.values()].map(({ atMs }) => atMs))
     const atMs = Math.max(this.#changes.at(-1)?.atMs ?? 0, saidMs)
     this.#captions.set('end', { atMs, text, about: [] })

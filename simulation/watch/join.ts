@@ -20,7 +20,7 @@ export class JoinRecorder implements Recorder {
     if (cue.kind !== 'join') return
     this.#joinCount++
     if (this.#firstJoin === undefined) this.#firstJoin = new RecordedJoin(cue)
-    else cue.world.tap = undefined
+    else cue.world.wiretap = undefined
   }
 
   finish(): Episode {
@@ -49,7 +49,7 @@ class RecordedJoin {
     const members = builder.gauge({ peer: index, label: 'its members', max: this.#otherPeerCount, decimals: 0 })
     this.#recordKeyCount = builder.gauge({ peer: index, label: 'its keys', max: cue.keys, decimals: 0 })
     let known = 0
-    cue.world.tap = new Wiretap(cue.world, {
+    cue.world.wiretap = new Wiretap(cue.world, {
       delivered: (message) => {
         if (message.from !== index || message.kind !== 'digest') return
         builder.captionMessage(
@@ -59,7 +59,7 @@ class RecordedJoin {
           'info',
         )
       },
-      noticed: (peer, notice, carrier) => {
+      onNotice: (peer, notice, carrier) => {
         if (peer.index !== index) {
           if (notice.kind === 'peer:start' && notice.peer === name) this.#onDiscovered(peer.index, carrier)
         } else if (notice.kind === 'peer:start') members(++known)
@@ -73,7 +73,7 @@ class RecordedJoin {
     const builder = this.#builder
     const [broadcast, exchange] = [builder.count(states.broadcast), builder.count(states.exchange)]
     const who = broadcast + exchange === this.#otherPeerCount ? 'All' : 'Not all'
-    builder.conclude(`${who} know the new peer: ${broadcast} by broadcast, ${exchange} by anti-entropy.`)
+    builder.addClosingCaption(`${who} know the new peer: ${broadcast} by broadcast, ${exchange} by anti-entropy.`)
     return builder.episode(`join 1 of ${joins}`, states, states.unaware)
   }
 

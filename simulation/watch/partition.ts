@@ -49,10 +49,10 @@ class RecordedPartition {
   readonly #views: OtherSideView[] = []
   readonly #indexByName = new Map<string, number>()
   /** Number of (observer, peer) pairs across the partition in which the observer considers the peer dead. */
-  #deadPairs = 0
+  #declaredDeadPairs = 0
   #keysPerPeer = 0
-  #wroteMs: number | undefined
-  #healedMs: number | undefined
+  #wroteAtMs: number | undefined
+  #healedAtMs: number | undefined
   /** Number of datagrams that the partition dropped after both sides had detected it. */
   #droppedDatagrams = 0
   #firstDropMs: number | undefined
@@ -78,15 +78,15 @@ class RecordedPartition {
     }
     const [one, other] = sides.map(({ length }) => formatCount(length, 'peer'))
     this.#builder.addCaption('cut', `The network splits: ${one} on one side, ${other} on the other.`)
-    world.tap = new Wiretap(world, {
+    world.wiretap = new Wiretap(world, {
       lost: (message) => this.#onLost(message),
-      noticed: ({ index }, notice, carrier) => this.#onNotice(index, notice, carrier),
+      onNotice: ({ index }, notice, carrier) => this.#onNotice(index, notice, carrier),
     })
   }
 
   write(keys: number): void {
     this.#keysPerPeer = keys
-    this.#wroteMs = this.#builder.nowMs
+    this.#wroteAtMs = this.#builder.nowMs
     const isSplit = this.#views.every(({ dead, otherSideSize }) => dead === otherSideSize)
     const split = isSplit ? 'Each side considers the other dead' : 'Some have not noticed yet'
     this.#builder.addCaption('write', `${split}. Every peer sets ${formatCount(keys, 'key')}.`)
@@ -94,7 +94,7 @@ class RecordedPartition {
   }
 
   heal(): void {
-    this.#healedMs = this.#builder.nowMs
+    this.#healedAtMs = this.#builder.nowMs
     if (this.#firstDropMs !== undefined) {
       const text = `Both sides keep trying the other. The cut drops ${formatCount(this.#droppedDatagrams, 'datagram')}.`
       this.#builder.addCaption('attempts', text, [], this.#firstDropMs)
@@ -108,16 +108,16 @@ class RecordedPartition {
     const [delta, news] = [this.#copiedKeyCounts.delta, this.#copiedKeyCounts.news].map((count) =>
       count.toLocaleString('en'),
     )
-    if (behind > 0) builder.conclude(`Still not in sync: ${formatCount(behind, 'peer')}.`)
-    else builder.conclude(`All agree. Keys copied: ${delta} by anti-entropy, ${news} by broadcast.`)
+    if (behind > 0) builder.addClosingCaption(`Still not in sync: ${formatCount(behind, 'peer')}.`)
+    else builder.addClosingCaption(`All agree. Keys copied: ${delta} by anti-entropy, ${news} by broadcast.`)
     const episode = builder.episode("each peer's view of the other side", states, states.alive)
-    return { ...episode, groups: this.#groups, healedMs: (this.#healedMs as number) - builder.startMs }
+    return { ...episode, groups: this.#groups, healedMs: (this.#healedAtMs as number) - builder.startMs }
   }
 
   #onLost(message: TappedMessage): void {
     if (
-      this.#wroteMs === undefined ||
-      this.#healedMs !== undefined ||
+      this.#wroteAtMs === undefined ||
+      this.#healedAtMs !== undefined ||
       !this.#areOnOppositeSides(message.from, message.to)
     )
       return
@@ -144,11 +144,11 @@ class RecordedPartition {
     else if (notice.kind === 'peer:stop') {
       view.suspects.delete(notice.peer)
       view.dead++
-      this.#deadPairs++
+      this.#declaredDeadPairs++
       builder.addCaption('dead', `No refutation arrives: peer ${index} declares peer ${other} dead.`, [index, other])
     } else if (notice.kind === 'peer:start') {
       view.dead--
-      this.#deadPairs--
+      this.#declaredDeadPairs--
       this.#onRevived(index, other, carrier)
     } else if (notice.kind === 'set') {
       view.keys++
@@ -156,20 +156,20 @@ class RecordedPartition {
     }
     const before = builder.stateOf(index)
     this.#updateCell(index)
-    if (carrier !== undefined && this.#healedMs !== undefined && builder.stateOf(index) !== before) {
+    if (carrier !== undefined && this.#healedAtMs !== undefined && builder.stateOf(index) !== before) {
       builder.drawMessage(carrier, carrier.kind === 'delta' ? 'warn' : 'info')
     }
   }
 
   #onRevived(index: number, other: number, carrier: TappedMessage | undefined): void {
-    if (this.#healedMs === undefined) return
+    if (this.#healedAtMs === undefined) return
     if (carrier !== undefined) {
       const label = messageLabel(carrier)
       const text = `Peer ${carrier.from}'s ${label} gets through: peer ${index} sees that ${other} is alive.`
       if (this.#builder.addCaption('revived', text, [index, other]))
         this.#builder.drawMessage(carrier, 'info', messageLabel(carrier))
     }
-    if (this.#deadPairs === 0)
+    if (this.#declaredDeadPairs === 0)
       this.#builder.addCaption('together', "Newer heartbeats have revived all dead peers, in every peer's view.")
   }
 

@@ -18,9 +18,9 @@ const maxPeersOnRim = 50
 /** If there are more messages than this, an evenly spaced sample is drawn. */
 const maxArrows = 200
 /** The playback time between updates of the clock and the gauges. */
-const tickMs = 200
+const gaugeUpdateIntervalMs = 200
 /** How long a lost datagram is shown traveling, in playback time. */
-const lostDatagramMs = 700
+const lostDatagramDisplayMs = 700
 
 /** Each color is legible on both the light and the dark background. */
 const colors: Readonly<Record<Tone, string>> = {
@@ -125,7 +125,7 @@ class FilmRenderer {
     if (healedMs === undefined) return []
     const lineX = roundToTenth(this.#partitionX)
     const line = `d="M${lineX} ${centerY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
-    const shown = this.#timeline.showBetween(0, this.#timing.realAt(healedMs))
+    const shown = this.#timeline.showBetween(0, this.#timing.toPlaybackMs(healedMs))
     return [`<path ${line} stroke="${colors.dim}"/>`, `<path ${line} stroke="${colors.bad}" stroke-width="3"${shown}/>`]
   }
 
@@ -155,7 +155,7 @@ class FilmRenderer {
       const [path, [x, y]] = this.#layoutLabeledArrow(arrow, rank)
       lines.push(this.#drawLine(arrow, path))
       const place = `x="${roundToTenth(x)}" y="${roundToTenth(y + 4)}" fill="${colors[arrow.tone]}"`
-      const shown = this.#timeline.showBetween(this.#timing.realAt(arrow.sentMs))
+      const shown = this.#timeline.showBetween(this.#timing.toPlaybackMs(arrow.sentMs))
       labels.push(`<g${shown}><text class="halo" ${place}>${escapeXML(arrow.label ?? '')}</text></g>`)
     }
     return [
@@ -196,8 +196,8 @@ class FilmRenderer {
   }
 
   #drawLine({ sentMs, arrivedMs, tone, label }: Arrow, path: string): string {
-    const fromMs = this.#timing.realAt(sentMs)
-    const untilMs = arrivedMs === undefined ? fromMs + lostDatagramMs : this.#timing.realAt(arrivedMs)
+    const fromMs = this.#timing.toPlaybackMs(sentMs)
+    const untilMs = arrivedMs === undefined ? fromMs + lostDatagramDisplayMs : this.#timing.toPlaybackMs(arrivedMs)
     const animation = this.#timeline.drawBetween(fromMs, untilMs, label !== undefined)
     return `<path d="${path}" stroke="${colors[tone]}"${animation}/>`
   }
@@ -208,7 +208,7 @@ class FilmRenderer {
   #drawPeers(): string[] {
     const { changes, initial, states } = this.#film
     const spans = this.#positions.map(() => [{ state: initial, fromMs: 0 }])
-    for (const { peer, state, atMs } of changes) spans[peer]?.push({ state, fromMs: this.#timing.realAt(atMs) })
+    for (const { peer, state, atMs } of changes) spans[peer]?.push({ state, fromMs: this.#timing.toPlaybackMs(atMs) })
     return spans.map((ofPeer, peer) => {
       const [x, y] = (this.#positions[peer] as Point).map(roundToTenth)
       const uses = ofPeer.map(({ state, fromMs }, i) => {
@@ -279,8 +279,11 @@ class FilmRenderer {
 
   /** Calls `draw` for each tick, and shows each result until a different one replaces it. */
   #drawAtEachTick(draw: (virtualMs: number) => string): string[] {
-    const ticks = Array.from({ length: playbackMs / tickMs + 1 }, (_, tick) => tick * tickMs)
-      .map((realMs) => ({ realMs, drawing: draw(this.#timing.virtualAt(realMs)) }))
+    const ticks = Array.from(
+      { length: playbackMs / gaugeUpdateIntervalMs + 1 },
+      (_, tick) => tick * gaugeUpdateIntervalMs,
+    )
+      .map((realMs) => ({ realMs, drawing: draw(this.#timing.toVirtualMs(realMs)) }))
       .filter(({ drawing }, i, all) => drawing !== all[i - 1]?.drawing)
     return ticks.map(
       ({ realMs, drawing }, i) => `<g${this.#timeline.showBetween(realMs, ticks[i + 1]?.realMs)}>${drawing}</g>`,

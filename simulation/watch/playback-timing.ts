@@ -7,7 +7,7 @@ export const playbackMs = 20_000
  * The caption with the most events is shown longer than a caption without events, by this fraction. The last caption
  * gets the same extra time.
  */
-const busyCaptionBonus = 0.6
+const busyCaptionExtraFraction = 0.6
 
 /**
  * The fraction of a caption's playback time that is split equally among its events. The rest is proportional to virtual
@@ -34,7 +34,7 @@ export class PlaybackTiming {
     })
     const busiest = Math.max(...chapters.map(({ stops }) => stops.length))
     const weights = chapters.map(({ stops }, i) => {
-      return 1 + busyCaptionBonus * (i === chapters.length - 1 ? 1 : Math.sqrt(stops.length / busiest))
+      return 1 + busyCaptionExtraFraction * (i === chapters.length - 1 ? 1 : Math.sqrt(stops.length / busiest))
     })
     const total = weights.reduce((sum, weight) => sum + weight)
     for (const [i, { fromMs, toMs, stops }] of chapters.entries()) {
@@ -50,12 +50,12 @@ export class PlaybackTiming {
   }
 
   /** Returns the virtual time that is shown at a given playback time. */
-  virtualAt(realMs: number): number {
+  toVirtualMs(realMs: number): number {
     return interpolate(this.#realMs, this.#virtualMs, realMs)
   }
 
   /** Returns the playback time at which a virtual time is first shown. */
-  realAt(virtualMs: number): number {
+  toPlaybackMs(virtualMs: number): number {
     return interpolate(this.#virtualMs, this.#realMs, virtualMs)
   }
 

@@ -1,11 +1,11 @@
 import { playbackMs } from './playback-timing.js'
 
 /** How long the last frame is shown before the loop restarts. */
-const holdMs = 5_000
+const lastFrameHoldMs = 5_000
 /**
  * The loop starts by showing the last frame for this long, so that a screenshot of the page shows the complete picture.
  */
-const openingMs = 1_000
+const openingStillMs = 1_000
 /** How long a message's line takes to fade. */
 const fadeMs = 900
 
@@ -48,7 +48,8 @@ export class Timeline {
 
   /** Returns the style sheet. */
   toString(): string {
-    const loop = `${(playbackMs + holdMs) / 1_000}s ${(openingMs - playbackMs - holdMs) / 1_000}s infinite`
+    const delayMs = openingStillMs - playbackMs - lastFrameHoldMs
+    const loop = `${(playbackMs + lastFrameHoldMs) / 1_000}s ${delayMs / 1_000}s infinite`
     return [
       '@media(prefers-reduced-motion:no-preference){',
       `.s{animation:${loop} step-end}.d{animation:${loop} linear;stroke-dasharray:1 2}`,
@@ -66,5 +67,5 @@ export class Timeline {
 
 /** Converts a time to a percentage of the loop, in steps of 50 ms. */
 function toLoopPercent(ms: number): number {
-  return Math.round((ms / (playbackMs + holdMs)) * 500) / 5
+  return Math.round((ms / (playbackMs + lastFrameHoldMs)) * 500) / 5
 }

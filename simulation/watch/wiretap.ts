@@ -27,7 +27,7 @@ export interface WiretapListener {
    * Called for each protocol notice, such as `set` or `peer:stop`. `carrier` is the message that caused the notice, or
    * undefined if a timer caused it.
    */
-  noticed(peer: SimulatedPeer, notice: Notice, carrier: TappedMessage | undefined): void
+  onNotice(peer: SimulatedPeer, notice: Notice, carrier: TappedMessage | undefined): void
 }
 
 /**
@@ -70,8 +70,8 @@ export class Wiretap implements WorldObserver {
     this.#listener.delivered?.(this.#lastDelivered)
   }
 
-  noticed(peer: SimulatedPeer, notices: readonly Notice[]): void {
-    for (const notice of notices) this.#listener.noticed(peer, notice, this.#currentMessage())
+  onPeerNotices(peer: SimulatedPeer, notices: readonly Notice[]): void {
+    for (const notice of notices) this.#listener.onNotice(peer, notice, this.#currentMessage())
   }
 
   #currentMessage(): TappedMessage | undefined {

@@ -21,8 +21,8 @@ export class Bottleneck {
    * When all queued datagrams will have been transmitted. `#untilUs` is when all queued packets will have been
    * transmitted, including TCP segments.
    */
-  #datagramsUntilUs = 0
-  #untilUs = 0
+  #datagramsBusyUntilUs = 0
+  #busyUntilUs = 0
 
   constructor(bytesPerSecond: number) {
     this.#usPerByte = 1_000_000 / bytesPerSecond
@@ -30,16 +30,16 @@ export class Bottleneck {
 
   /** Whether a new datagram would be dropped. */
   isFull(nowUs: number): boolean {
-    return this.#datagramsUntilUs - nowUs > maxDatagramQueueUs
+    return this.#datagramsBusyUntilUs - nowUs > maxDatagramQueueUs
   }
 
   /** Queues a packet, and returns the number of microseconds until it has been transmitted. */
   queue(via: 'datagram' | 'stream', bytes: number, nowUs: number): number {
     const us = bytes * this.#usPerByte
-    this.#untilUs = Math.max(nowUs, this.#untilUs) + us
-    if (via === 'stream') return this.#untilUs - nowUs
-    this.#datagramsUntilUs = Math.max(nowUs, this.#datagramsUntilUs) + us
-    return this.#datagramsUntilUs - nowUs
+    this.#busyUntilUs = Math.max(nowUs, this.#busyUntilUs) + us
+    if (via === 'stream') return this.#busyUntilUs - nowUs
+    this.#datagramsBusyUntilUs = Math.max(nowUs, this.#datagramsBusyUntilUs) + us
+    return this.#datagramsBusyUntilUs - nowUs
   }
 }
 

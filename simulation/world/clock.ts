@@ -13,7 +13,7 @@ export interface ClockOwner {
   readonly onCrash: (() => void)[]
   onAwaited(): void
   beforeRun(): void
-  defers(phase: 'timer' | 'soon', event: ScheduledEvent): boolean
+  deferIfStalled(phase: 'timer' | 'soon', event: ScheduledEvent): boolean
 }
 
 /**
@@ -95,7 +95,7 @@ export class VirtualClock implements Clock {
     }
     const timer: ScheduledEvent = {
       run: () => {
-        if (!isPending || machine.epoch !== this.#epoch || machine.defers(phase, timer)) return
+        if (!isPending || machine.epoch !== this.#epoch || machine.deferIfStalled(phase, timer)) return
         settle()
         machine.beforeRun()
         run()

@@ -18,21 +18,21 @@ export interface LinkOwner extends Socket {
   /** Returns whether the other end belongs to the same cluster, and reports a rejection if it doesn't. */
   checkCluster(other: LinkOwner): boolean
   accept(dialler: Link): Link
-  opened(link: Link): void
-  frameArrives(bytes: Uint8Array, from: string): void
+  onLinkOpened(link: Link): void
+  receiveFrame(bytes: Uint8Array, from: string): void
   drained(link: Link): void
-  failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void
+  onLinkFailed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void
 }
 
 /**
  * The delay before a connection attempt that got no response is retried. It doubles with each retry, until the
  * connection times out after `dialTimeoutMs`.
  */
-export const dialRetryMs = 1_000
-export const dialTimeoutMs = 3_000
+export const connectRetryDelayMs = 1_000
+export const connectTimeoutMs = 3_000
 
 /** The TCP retransmission timeout. */
-const retransmitMs = 200
+const retransmitTimeoutMs = 200
 
 /** A connection breaks after this long without progress. */
 const stallTimeoutMs = 10_000
@@ -76,7 +76,7 @@ export class Link {
   #reachedHighWater = false
   #lastArrivalUs = 0
   #stalledAtUs: number | undefined
-  #dialledAtUs = 0
+  #connectStartedAtUs = 0
   #hasDialled = false
 
   constructor(owner: LinkOwner, peer: string, network: Network) {
@@ -123,9 +123,9 @@ export class Link {
 
   /** Starts connecting to the peer. */
   dial(): void {
-    this.#dialledAtUs = this.#network.time.nowUs
+    this.#connectStartedAtUs = this.#network.time.nowUs
     this.#hasDialled = true
-    this.#attemptConnection(dialRetryMs)
+    this.#attemptConnection(connectRetryDelayMs)
   }
 
   /** Closes this end. Unless `silent` is true, the other end is notified after all in-flight frames have arrived. */
@@ -143,8 +143,8 @@ export class Link {
    * Reacts to a change in network conditions. If a stalled stream can continue, it resumes at its next retransmission,
    * which takes longer the longer it has been stalled (TCP backoff).
    */
-  networkChanged(): void {
-    this.#pacer?.networkChanged()
+  onNetworkChange(): void {
+    this.#pacer?.onNetworkChange()
     const other = this.#remote
     if (this.#hasDialled && other !== undefined && this.#network.refuses(this.owner.machine, other.owner.machine)) {
       for (const end of [this, other]) end.#scheduleResponse(this.owner.machine, () => end.#fail('closed'))
@@ -152,7 +152,7 @@ export class Link {
     const stalledAtUs = this.#stalledAtUs
     if (stalledAtUs === undefined || !this.#isPathOpen()) return
     const backoffUs = Math.min(this.#network.time.nowUs - stalledAtUs, 2_000_000)
-    this.#network.time.after((retransmitMs * 1_000 + backoffUs) * this.#network.unit(), {
+    this.#network.time.after((retransmitTimeoutMs * 1_000 + backoffUs) * this.#network.unit(), {
       run: () => {
         if (this.#stalledAtUs === stalledAtUs && this.#isPathOpen()) this.#flush()
       },
@@ -162,7 +162,7 @@ export class Link {
   #createPacerIfThrottled(): Pacer | undefined {
     const from = this.owner.machine
     const to = this.#remote?.owner.machine ?? this.#network.machine(this.peer)
-    if (to === undefined || (from.sending === undefined && to.receiving === undefined)) return undefined
+    if (to === undefined || (from.outboundLimit === undefined && to.inboundLimit === undefined)) return undefined
     return new Pacer(this.#network, from, to, {
       isBlocked: () => this.#unsentFrames.length > 0,
       forward: (frame) => this.#forward(frame),
@@ -191,10 +191,10 @@ export class Link {
     const { time } = this.#network
     const from = this.owner.machine
     const to = this.#network.machine(this.peer)
-    const leftUs = this.#dialledAtUs + dialTimeoutMs * 1_000 - time.nowUs
+    const leftUs = this.#connectStartedAtUs + connectTimeoutMs * 1_000 - time.nowUs
     const retry = (): void => {
       if (this.#state !== 'dialling') return
-      if (time.nowUs >= this.#dialledAtUs + dialTimeoutMs * 1_000) this.#fail('unreachable')
+      if (time.nowUs >= this.#connectStartedAtUs + connectTimeoutMs * 1_000) this.#fail('unreachable')
       else this.#attemptConnection(retryMs * 2)
     }
     time.after(Math.min(retryMs * 1_000, leftUs), this.#createInputEvent(this.owner, retry))
@@ -203,7 +203,13 @@ export class Link {
     const travelUs = this.#travelUs(from, to, 0) + this.#travelUs(to, from, 0) + this.#travelUs(from, to, 100)
     const syn: ScheduledEvent = {
       run: () => {
-        if (this.#state !== 'dialling' || this.#remote !== undefined || to.isSilent || to.defers('input', syn)) return
+        if (
+          this.#state !== 'dialling' ||
+          this.#remote !== undefined ||
+          to.isHostDown ||
+          to.deferIfStalled('input', syn)
+        )
+          return
         if (to.socket === undefined || this.#network.refuses(from, to))
           return this.#scheduleResponse(to, () => this.#fail('refused'))
         to.beforeRun()
@@ -225,7 +231,7 @@ export class Link {
   }
 
   /** Connects this end to the one that initiated the connection. */
-  accepted(other: Link): void {
+  onAccepted(other: Link): void {
     this.#remote = other
     this.#open()
   }
@@ -233,7 +239,7 @@ export class Link {
   #open(): void {
     if (this.#state !== 'dialling') return
     this.#state = 'up'
-    this.owner.opened(this)
+    this.owner.onLinkOpened(this)
     this.#flush()
   }
 
@@ -241,7 +247,7 @@ export class Link {
     if (this.#state === 'down') return
     const wasDialling = this.#state === 'dialling'
     this.#state = 'down'
-    this.owner.failed(this, how, wasDialling, this.#unsentFrames.length + (this.#pacer?.clear() ?? 0))
+    this.owner.onLinkFailed(this, how, wasDialling, this.#unsentFrames.length + (this.#pacer?.clear() ?? 0))
     this.#unsentFrames = []
   }
 
@@ -282,14 +288,14 @@ export class Link {
     this.#lastArrivalUs = Math.max(this.#lastArrivalUs, time.nowUs + Math.ceil(travelUs))
     const arrival: ScheduledEvent = {
       run: () => {
-        if (to.isSilent || !this.#isPathOpen()) return this.#queueFrame(frame)
+        if (to.isHostDown || !this.#isPathOpen()) return this.#queueFrame(frame)
         if (other.#state === 'down') return this.#scheduleResponse(to, () => this.#fail('closed'))
-        if (to.defers('input', arrival)) return
+        if (to.deferIfStalled('input', arrival)) return
         to.beforeRun()
         other.#open()
         this.#onDelivered(frame.length)
         this.#network.delivered(from, to, 'stream', frame)
-        other.owner.frameArrives(frame, this.owner.machine.name)
+        other.owner.receiveFrame(frame, this.owner.machine.name)
       },
     }
     time.at(this.#lastArrivalUs, arrival)
@@ -316,8 +322,8 @@ export class Link {
     const segments = Math.ceil(bytes / segmentBytes)
     if (!this.#network.chance(1 - (1 - loss) ** segments)) return 0
     // Fast retransmit needs duplicate acknowledgments for later segments, so a short frame has to wait for the timeout.
-    let delayUs = segments > 4 ? 4_000 * latencyMs[1] : retransmitMs * 1_000
-    let waitUs = retransmitMs * 1_000
+    let delayUs = segments > 4 ? 4_000 * latencyMs[1] : retransmitTimeoutMs * 1_000
+    let waitUs = retransmitTimeoutMs * 1_000
     for (; waitUs < 5_000_000 && this.#network.chance(loss); waitUs *= 2) delayUs += waitUs
     return delayUs
   }
@@ -341,7 +347,7 @@ export class Link {
   #createInputEvent(owner: LinkOwner, run: () => void): ScheduledEvent {
     const event: ScheduledEvent = {
       run: () => {
-        if (owner.isClosed || owner.machine.defers('input', event)) return
+        if (owner.isClosed || owner.machine.deferIfStalled('input', event)) return
         owner.machine.beforeRun()
         run()
       },

@@ -15,9 +15,9 @@ export type Phase = (typeof phases)[number]
 export interface Socket {
   /** Called when a datagram arrives. */
   receiveDatagram(bytes: Uint8Array, from: Machine): void
-  networkChanged(): void
+  onNetworkChange(): void
   /** Called when the socket's process is killed. */
-  sever(): void
+  onProcessKilled(): void
 }
 
 /** The port that every peer uses. Each machine runs only one peer. */
@@ -63,10 +63,10 @@ export class Machine {
   /** The transport that listens on the machine's port. If undefined, connections are refused. */
   socket: Socket | undefined
   /** Whether the host itself is down, so that connection attempts time out instead of being refused. */
-  isSilent = false
+  isHostDown = false
   /** The outbound bandwidth limit, or undefined if there is none. `receiving` is the inbound limit. */
-  sending: Bottleneck | undefined
-  receiving: Bottleneck | undefined
+  outboundLimit: Bottleneck | undefined
+  inboundLimit: Bottleneck | undefined
   /** Counts of the messages that this machine has sent. */
   readonly sent: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
   /**
@@ -127,7 +127,7 @@ export class Machine {
   /** Powers on the machine. The returned clock is valid until the next crash or boot. */
   boot(): VirtualClock {
     this.#startNextEpoch()
-    this.isSilent = false
+    this.isHostDown = false
     return new VirtualClock(this)
   }
 
@@ -140,8 +140,8 @@ export class Machine {
     this.socket = undefined
     this.#startNextEpoch()
     this.#disk?.losePower()
-    this.isSilent = silently
-    socket?.sever()
+    this.isHostDown = silently
+    socket?.onProcessKilled()
   }
 
   /** Stalls the event loop for `ms`. This never shortens a stall that is already in progress. */
@@ -155,14 +155,14 @@ export class Machine {
    * If the event loop is stalled, defers the event until the stall ends and returns true. Otherwise returns false, and
    * the caller should run the event now.
    */
-  defers(phase: Phase, event: ScheduledEvent): boolean {
+  deferIfStalled(phase: Phase, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
     this.#deferred[phase].push(event)
     return true
   }
 
   /** Like {@link defers}, but for a datagram, which is dropped if the receive buffer is full. */
-  defersDatagram(bytes: number, event: ScheduledEvent): boolean {
+  deferDatagramIfStalled(bytes: number, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
     if (this.#deferredBytes < receiveBufferBytes) {
       this.#deferredBytes += bytes + datagramOverheadBytes

@@ -4,7 +4,7 @@ import { VirtualTransport } from './transport.js'
 import type { World } from './world.js'
 
 /** Maximum number of messages that are recorded. */
-const maxRecorded = 64
+const maxRecordedMessages = 64
 
 /** The offset of the cluster tag in a message. */
 const tagOffset = 3
@@ -60,7 +60,7 @@ export class MessageFuzzer {
     if (mutation === 'noise' || recorded === undefined) return this.#send(peer, this.#createRandomMessage())
     const { via, bytes } = recorded
     // Truncation is also treated as a replay, because a truncated frame still contains its first records.
-    if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.replayedAtMs = this.#world.time.nowMs
+    if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.lastReplayAtMs = this.#world.time.nowMs
     if (mutation === 'replay') return this.#send(peer, recorded)
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
     // Frames have no checksum, so a peer couldn't detect the `flip` and `foreign` mutations in them.
@@ -69,8 +69,9 @@ export class MessageFuzzer {
   }
 
   #record(via: 'datagram' | 'stream', bytes: Uint8Array): void {
-    const at = this.#recorded.length < maxRecorded ? this.#recorded.length : this.#random.below(maxRecorded * 8)
-    if (at < maxRecorded) this.#recorded[at] = { via, bytes: bytes.slice() }
+    const at =
+      this.#recorded.length < maxRecordedMessages ? this.#recorded.length : this.#random.below(maxRecordedMessages * 8)
+    if (at < maxRecordedMessages) this.#recorded[at] = { via, bytes: bytes.slice() }
   }
 
   #send(peer: string, { via, bytes }: RecordedMessage): void {

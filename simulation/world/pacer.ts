@@ -74,10 +74,10 @@ export class Pacer {
   }
 
   /** Requeues the current segment if a limit has changed, because under the old limit it could wait for minutes. */
-  networkChanged(): void {
+  onNetworkChange(): void {
     const segment = this.#segment
     if (segment === undefined) return
-    if (segment.sending === this.#from.sending && segment.receiving === this.#to.receiving) return
+    if (segment.sending === this.#from.outboundLimit && segment.receiving === this.#to.inboundLimit) return
     this.#sentBytes = Math.max(0, this.#sentBytes - segment.bytes)
     this.#finishSegment(segment)
   }
@@ -97,7 +97,7 @@ export class Pacer {
       const us = bytes === 0 ? 0 : this.#network.queueUs(this.#from, this.#to, 'stream', bytes + segmentHeaderBytes)
       if (us > 0) {
         this.#sentBytes += bytes
-        const segment = (this.#segment = { bytes, sending: this.#from.sending, receiving: this.#to.receiving })
+        const segment = (this.#segment = { bytes, sending: this.#from.outboundLimit, receiving: this.#to.inboundLimit })
         this.#network.time.after(us, { run: () => this.#finishSegment(segment) })
       } else {
         this.#sentBytes = 0

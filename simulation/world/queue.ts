@@ -9,7 +9,7 @@ export interface ScheduledEvent {
  * It is a binary heap stored in parallel arrays, because thousands of peers have hundreds of thousands of messages in
  * flight, and an object per heap entry would use more memory than the messages do.
  */
-export class EventQueue {
+export class VirtualEventQueue {
   #atUs = new Float64Array(1_024)
   #sequenceNumbers = new Float64Array(1_024)
   #events: (ScheduledEvent | undefined)[] = []

@@ -1,11 +1,11 @@
-import { EventQueue, type ScheduledEvent } from './queue.js'
+import { VirtualEventQueue, type ScheduledEvent } from './queue.js'
 
 /** The Unix time at which every run starts (2025-01-01). It is fixed so that the real date can't affect a run. */
 const startTimeMs = 1_735_689_600_000
 
 /** Virtual time. Each {@link step} jumps to the time of the next event, and runs it. */
 export class VirtualTime {
-  readonly #queue = new EventQueue()
+  readonly #queue = new VirtualEventQueue()
   #nowUs = 0
   #steps = 0
 

@@ -7,17 +7,17 @@ import {
   type Transport,
   type TransportHandlers,
 } from '../../lib/net/transport.js'
-import { dialRetryMs, dialTimeoutMs, Link, type LinkOwner } from './link.js'
+import { connectRetryDelayMs, connectTimeoutMs, Link, type LinkOwner } from './link.js'
 import type { Machine } from './machine.js'
 import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
 
 /** The initial delay before a persistent link is reconnected. It doubles with each failure, up to `maxRedialMs`. */
-const initialRedialMs = 100
-const maxRedialMs = 5_000
+const initialReconnectDelayMs = 100
+const maxReconnectDelayMs = 5_000
 
 /** How long a DNS lookup takes. A connection attempt to a hostname takes as long if it fails immediately. */
-const localResponseUs = 500
+const dnsLookupUs = 500
 
 /** A peer's sockets on the virtual network, which are valid until its machine crashes. */
 export class VirtualTransport implements Transport, LinkOwner {
@@ -29,7 +29,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   /** The link that was opened for each hostname address. The link is reused for that hostname until it goes down. */
   readonly #linksByHostname = new Map<string, Link>()
   #persistentPeers = new Set<string>()
-  readonly #redialMs = new Map<string, number>()
+  readonly #reconnectDelaysMs = new Map<string, number>()
   #handlers: TransportHandlers | undefined
   #maxDatagramBytes = 0
   #maxFrameBytes = 0
@@ -113,10 +113,10 @@ export class VirtualTransport implements Transport, LinkOwner {
     const network = this.#network
     const [from, to] = [this.machine, network.machine(name)]
     if (to === undefined) return false
-    for (let waitedMs = 0; waitedMs < dialTimeoutMs; waitedMs += dialRetryMs) {
-      const isReachable = !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream')
+    for (let waitedMs = 0; waitedMs < connectTimeoutMs; waitedMs += connectRetryDelayMs) {
+      const isReachable = !to.isHostDown && network.passes(from, to, 'stream') && network.passes(to, from, 'stream')
       await new Promise<void>((resolve) =>
-        this.#scheduleInput(resolve, isReachable ? localResponseUs : dialRetryMs * 1_000),
+        this.#scheduleInput(resolve, isReachable ? dnsLookupUs : connectRetryDelayMs * 1_000),
       )
       if (isReachable) return to.socket !== undefined && !network.refuses(from, to)
     }
@@ -138,7 +138,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   keep(names: readonly string[]): void {
     if (this.isClosed) return
     this.#persistentPeers = new Set(names)
-    for (const name of names) if (!this.#links.has(name) && !this.#redialMs.has(name)) this.#dial(name)
+    for (const name of names) if (!this.#links.has(name) && !this.#reconnectDelaysMs.has(name)) this.#dial(name)
   }
 
   drop(name: string): void {
@@ -159,8 +159,8 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /** Closes all connections after a crash. The other ends are notified, unless the whole host is down. */
-  sever(): void {
-    this.#closeLinks(this.machine.isSilent)
+  onProcessKilled(): void {
+    this.#closeLinks(this.machine.isHostDown)
   }
 
   receiveDatagram(bytes: Uint8Array, from: Machine): void {
@@ -171,7 +171,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /** Receives a frame. */
-  frameArrives(bytes: Uint8Array, from: string): void {
+  receiveFrame(bytes: Uint8Array, from: string): void {
     this.traffic.framesIn++
     this.traffic.frameBytesIn += bytes.length
     this.#handlers?.frame(bytes, from)
@@ -192,18 +192,18 @@ export class VirtualTransport implements Transport, LinkOwner {
     // If both sides connect at the same time, they share the connection that arrives first.
     const link = known !== undefined && !known.isUp && !known.isDown ? known : new Link(this, from, this.#network)
     this.#links.set(from, link)
-    link.accepted(dialler)
+    link.onAccepted(dialler)
     return link
   }
 
   /** Called when a link has connected. */
-  opened(link: Link): void {
-    this.#redialMs.delete(link.peer)
+  onLinkOpened(link: Link): void {
+    this.#reconnectDelaysMs.delete(link.peer)
     this.#handlers?.linkUp(link.peer)
   }
 
   /** Called when a link is refused, times out or breaks. */
-  failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
+  onLinkFailed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
     this.traffic.dropped += framesLost
     for (const [name, aliased] of this.#linksByHostname) {
       if (aliased !== link) continue
@@ -214,7 +214,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.#links.delete(link.peer)
     const isPersistent = this.#persistentPeers.has(link.peer)
     if (isPersistent && !wasDialling) return void this.#dial(link.peer)
-    if (isPersistent) this.#scheduleRedial(link.peer)
+    if (isPersistent) this.#scheduleReconnect(link.peer)
     this.#handlers?.linkDown(link.peer, how)
   }
 
@@ -224,8 +224,8 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /** Lets stalled links retry. */
-  networkChanged(): void {
-    for (const link of this.#links.values()) link.networkChanged()
+  onNetworkChange(): void {
+    for (const link of this.#links.values()) link.onNetworkChange()
   }
 
   #findLink(to: string): Link | undefined {
@@ -246,7 +246,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     if (machines.length === 0) return this.#dial(address)
     const from = this.machine
     const reachable = machines.filter(
-      (to) => !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'),
+      (to) => !to.isHostDown && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'),
     )
     const accepting = reachable.filter(({ socket }) => socket !== undefined)
     const to = accepting[Math.floor(network.unit() * accepting.length)]
@@ -263,10 +263,10 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /** Runs a function after a short delay, as an I/O event of this process. */
-  #scheduleInput(run: () => void, afterUs = localResponseUs): void {
+  #scheduleInput(run: () => void, afterUs = dnsLookupUs): void {
     const event: ScheduledEvent = {
       run: () => {
-        if (this.machine.epoch !== this.#epoch || this.machine.defers('input', event)) return
+        if (this.machine.epoch !== this.#epoch || this.machine.deferIfStalled('input', event)) return
         this.machine.beforeRun()
         run()
       },
@@ -281,12 +281,12 @@ export class VirtualTransport implements Transport, LinkOwner {
     return link
   }
 
-  #scheduleRedial(name: string): void {
-    const waitMs = this.#redialMs.get(name) ?? initialRedialMs
-    this.#redialMs.set(name, Math.min(waitMs * 2, maxRedialMs))
+  #scheduleReconnect(name: string): void {
+    const waitMs = this.#reconnectDelaysMs.get(name) ?? initialReconnectDelayMs
+    this.#reconnectDelaysMs.set(name, Math.min(waitMs * 2, maxReconnectDelayMs))
     this.#network.time.after(waitMs * 1_000, {
       run: () => {
-        if (this.isClosed || !this.#persistentPeers.has(name)) this.#redialMs.delete(name)
+        if (this.isClosed || !this.#persistentPeers.has(name)) this.#reconnectDelaysMs.delete(name)
         else if (!this.#links.has(name)) this.#dial(name)
       },
     })

@@ -41,7 +41,7 @@ export interface WorldObserver {
   sent(from: Machine, to: string, bytes: Uint8Array): void
   lost(from: Machine, to: Machine, bytes: Uint8Array): void
   delivered(from: Machine, to: Machine, bytes: Uint8Array): void
-  noticed(peer: SimulatedPeer, notices: readonly Notice[]): void
+  onPeerNotices(peer: SimulatedPeer, notices: readonly Notice[]): void
 }
 
 /**
@@ -65,9 +65,9 @@ export class World implements TrafficListener {
    * Called after each batch of events in {@link World.run}, because a busy virtual second can take minutes to simulate.
    */
   onProgress: (() => void) | undefined
-  tap: WorldObserver | undefined
+  wiretap: WorldObserver | undefined
   readonly #seed: number
-  readonly #sweepMs: number
+  readonly #sweepIntervalMs: number
   readonly #watchEvery: number
 
   constructor(options: WorldOptions) {
@@ -75,7 +75,7 @@ export class World implements TrafficListener {
     this.random = seededRandom(options.seed)
     this.network = new Network(this.time, this.random.fork('network'), this, options.conditions)
     this.checker = new Checker(() => this.time.nowMs, options.checks ?? [])
-    this.#sweepMs = options.sweepMs ?? 1_000
+    this.#sweepIntervalMs = options.sweepMs ?? 1_000
     this.#watchEvery = options.watchEvery ?? 1
     this.#scheduleSweep()
   }
@@ -111,13 +111,13 @@ export class World implements TrafficListener {
   }
 
   /** Called when a peer delivers notices to the application. */
-  noticed(observer: SimulatedPeer, notices: readonly Notice[]): void {
+  dispatchNotices(observer: SimulatedPeer, notices: readonly Notice[]): void {
     this.trace.number(this.time.nowUs)
     this.trace.number(observer.index)
     for (const notice of notices) this.#traceNotice(notice)
     if (observer.index % this.#watchEvery === 0) this.checker.onNotices(observer, notices)
     this.onNotices(observer, notices)
-    this.tap?.noticed(observer, notices)
+    this.wiretap?.onPeerNotices(observer, notices)
   }
 
   sent(from: Machine, to: string, via: 'datagram' | 'stream', bytes: Uint8Array): void {
@@ -125,15 +125,15 @@ export class World implements TrafficListener {
     countMessage(this.traffic, kind, bytes.length)
     countMessage(from.sent, kind, bytes.length)
     this.checker.onSend(from.index, via, kind, bytes.length)
-    this.tap?.sent(from, to, bytes)
+    this.wiretap?.sent(from, to, bytes)
   }
 
   lost(from: Machine, to: Machine, bytes: Uint8Array): void {
-    this.tap?.lost(from, to, bytes)
+    this.wiretap?.lost(from, to, bytes)
   }
 
   /** Called after a peer has processed a message or a timer, and applied the resulting effects. */
-  stepped(observer: SimulatedPeer): void {
+  onPeerStep(observer: SimulatedPeer): void {
     if (observer.index % this.#watchEvery === 0) this.checker.onStep(observer)
   }
 
@@ -142,7 +142,7 @@ export class World implements TrafficListener {
     this.trace.number(from.index * 0x100_0000 + to.index * 2 + (via === 'stream' ? 1 : 0))
     this.trace.bytes(bytes)
     this.onDelivery?.(via, bytes, from)
-    this.tap?.delivered(from, to, bytes)
+    this.wiretap?.delivered(from, to, bytes)
   }
 
   #traceNotice(notice: Notice): void {
@@ -163,6 +163,6 @@ export class World implements TrafficListener {
         this.#scheduleSweep()
       },
     }
-    this.time.after(this.#sweepMs * 1_000, sweep)
+    this.time.after(this.#sweepIntervalMs * 1_000, sweep)
   }
 }

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
-import { trialHandshake } from '../../lib/net/auth/trial-handshake.js'
+import { runTrialHandshake } from '../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, dayMs, type IssuedCertificate, skipWithoutOpenssl } from '../fixtures/issuer.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { mixedClusterReleases, releasedPackage } from '../fixtures/release.js'
@@ -146,6 +146,6 @@ t.test('rekey() warns only about certificates that other peers would reject', op
   t.match(await once(process, 'warning'), [{ message: /cert must pass a handshake, got .*critical extension/ }])
   const sound = [through(middle), { ...below, ca: middle.cert + root.cert }, { ...plain, ca: expired.cert + root.cert }]
   for (const tls of sound) t.strictSame(await captureWarnings(() => peer.rekey(tls)), [])
-  for (const tls of sound) t.equal(await trialHandshake(tls), undefined)
+  for (const tls of sound) t.equal(await runTrialHandshake(tls), undefined)
   await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a valid certificate fixes the problem')
 })

@@ -6,7 +6,7 @@ import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import type { RejectedMessage } from '../../lib/diagnostics.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
-import { bulkBit, maxChunkBytes, moreBit } from '../../lib/net/tcp/frame.js'
+import { bulkBit, maxChunkBytes, moreChunksBit } from '../../lib/net/tcp/frame.js'
 import { encodeHello } from '../../lib/net/tcp/hello.js'
 import { preamble } from '../../lib/net/tcp/sniff.js'
 import { chunk, compressedBit, compressedPayload, compressedZeros } from '../fixtures/chunks.js'
@@ -173,7 +173,7 @@ function invalidCompression(name: string): [title: string, stream: Uint8Array[],
   const truncated = chunk(compressedBit, payload.subarray(0, -1))
   const corrupt = chunk(compressedBit, Buffer.from(payload).fill(0xff, 2))
   const { maxFrameBytes } = defaultConfig
-  const bulkChunk = compressedZeros(maxChunkBytes, maxChunkBytes / 8, bulkBit + moreBit)
+  const bulkChunk = compressedZeros(maxChunkBytes, maxChunkBytes / 8, bulkBit + moreChunksBit)
   const bulk = [...Array<Buffer>(maxFrameBytes / maxChunkBytes).fill(bulkChunk), compressedZeros(2_048, 256, bulkBit)]
   return [
     ['was not negotiated', [declined, valid], 'malformed', /^unexpected compressed chunk$/],

@@ -2,7 +2,7 @@ import { Agent, get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../lib/common/pure/random.js'
-import { findDeadEnd, type Operation } from '../search/entities/linearizable.js'
+import { findLinearizationFailure, type Operation } from '../search/entities/linearizable.js'
 import { fileTimeoutMs } from '../fixtures/limits.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
@@ -104,10 +104,10 @@ async function historyOf(key: string, servers: readonly WebServer[], fault: () =
 
 async function kills(t: Test, url: string, servers: WebServer[], database?: PostgresServer): Promise<void> {
   const check = (history: readonly Operation[]): void => {
-    t.equal(findDeadEnd(history), undefined, `${history.length} operations`)
+    t.equal(findLinearizationFailure(history), undefined, `${history.length} operations`)
     const early = history.find(({ to, left }) => to < Infinity && left > 0) as Operation
     const stale = { id: 0, from: 1e9, to: 1e9, found: early.left, left: early.left }
-    t.ok(findDeadEnd([...history, stale]), 'the check would notice a stale read')
+    t.ok(findLinearizationFailure([...history, stale]), 'the check would notice a stale read')
   }
   for (let kill = 0; kill < 3; kill++) {
     const { script } = servers[0] as WebServer

@@ -74,7 +74,7 @@ t.test('rewind() resends messages, except those acknowledged in the meantime', a
   buffer.rewind()
   buffer.acknowledgeThrough(2)
   buffer.acknowledgeThrough(1)
-  t.equal(buffer.firstUnsent, 3)
+  t.equal(buffer.firstUnsentSequence, 3)
   t.strictSame(numbers(buffer.nextBatch(100, 20)), [3, 4])
   buffer.acknowledgeThrough(99)
   t.match(buffer, { isEmpty: true, end: 5 })

@@ -5,7 +5,7 @@ import {
   resetWarnings,
   throttleWindowMs,
   type Report,
-  reportToAll,
+  reportToAllPeers,
   warnOnce,
   warnUnhandledError,
 } from '../../lib/common/warnings.js'
@@ -84,7 +84,7 @@ t.test('log messages about lost jobs are rate-limited, but report the full count
   t.equal(sumOf(lines), 3_000)
   t.ok(lines.length < 110, 'many subjects share lines')
   t.equal(printed.length, lines.length)
-  t.strictSame([...problems.losses.values()], [{ what: 'jobs', code: 'ERR_STOPPED', recordReport: 3_000 }])
+  t.strictSame([...problems.losses.values()], [{ what: 'jobs', code: 'ERR_STOPPED', count: 3_000 }])
 })
 
 t.test('a process-wide warning reaches the logger once, even if it was issued before start()', async (t) => {
@@ -145,7 +145,7 @@ long('a process warns if it exits while joined(), waitFor() or a stream is waiti
 t.test('a process warning escapes control characters in an error message', async (t) => {
   resetWarnings()
   const seen = await warnings(() => {
-    reportToAll({
+    reportToAllPeers({
       code: 'ERR_HANDLER',
       subject: 'mail',
       cause: 'dead',

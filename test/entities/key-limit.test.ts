@@ -6,7 +6,7 @@ import { assertProperty } from '../fixtures/holds.js'
 /** Adds one unit at a time until the key has no room left or has reached `most`. Returns the number added. */
 function fill(limit: KeyLimit, key: string, most = Infinity): number {
   let count = 0
-  for (; count < most && limit.hasRoom(key, 1); count++) limit.add(key, 1)
+  for (; count < most && limit.hasCapacity(key, 1); count++) limit.add(key, 1)
   return count
 }
 
@@ -28,7 +28,7 @@ t.test('never rejects while the total is within the limit, and never admits more
     fc.property(fc.array(fc.tuple(fc.nat(9), fc.nat(60)), { maxLength: 100 }), (steps) => {
       const limit = new KeyLimit(100)
       return steps.every(([key, amount]) => {
-        if (!limit.hasRoom(String(key), amount)) return limit.total + amount > 100
+        if (!limit.hasCapacity(String(key), amount)) return limit.total + amount > 100
         limit.add(String(key), amount)
         return limit.total <= 200
       })

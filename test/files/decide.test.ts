@@ -1,5 +1,5 @@
 import t from 'tap'
-import { decideSyncAction, maxLineageEditors, mergeLineage } from '../../lib/files/decide.js'
+import { decideSyncAction, maxVersionVectorSize, mergeVersionVectors } from '../../lib/files/decide.js'
 import { type FileVersion, isNewer } from '../../lib/files/record.js'
 
 const hashes = ['', 'x', 'y', 'z']
@@ -61,13 +61,13 @@ t.test("a concurrent edit is a conflict, but one derived from the local version 
   const base = { hash: 'x', time: 1, seen: { a: 1 } }
   const disk = { hash: 'x', time: 1, hasNewMode: false }
   const remote = { hash: 'z', time: 3, replaced: 'y' }
-  const seen = mergeLineage('c', 3, [mergeLineage('b', 2, [base.seen])])
+  const seen = mergeVersionVectors('c', 3, [mergeVersionVectors('b', 2, [base.seen])])
   t.strictSame(decideSyncAction(base, disk, { ...remote, seen }), { kind: 'take', isConflict: false })
   t.strictSame(decideSyncAction(base, disk, { ...remote, seen: { b: 2, c: 3 } }), { kind: 'take', isConflict: true })
 })
 
 t.test("a file's edit history keeps only the most recent editors", async (t) => {
   let seen = {}
-  for (let time = 1; time <= 100; time++) seen = mergeLineage(`editor ${time}`, time, [seen])
-  t.equal(Math.min(...Object.values<number>(seen)), 101 - maxLineageEditors)
+  for (let time = 1; time <= 100; time++) seen = mergeVersionVectors(`editor ${time}`, time, [seen])
+  t.equal(Math.min(...Object.values<number>(seen)), 101 - maxVersionVectorSize)
 })

@@ -6,7 +6,7 @@ import t, { type Test } from 'tap'
 import { formatReport } from '../../lib/common/warnings.js'
 import { SharedDirectory } from '../../lib/files/shared-directory.js'
 import { FileOutput, FileSync, type FileSyncOptions } from '../../lib/files/index.js'
-import { Trash, type TrashOwner } from '../../lib/files/trash.js'
+import { Trash, type TrashDeps } from '../../lib/files/trash.js'
 import { captureWarnings } from '../fixtures/warnings.js'
 import { emptyFolder, filesOf, trashed } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
@@ -14,7 +14,7 @@ import { isWindows } from '../fixtures/platform.js'
 
 async function fixture(t: Test, blocks = 1_000) {
   const [root, state, warnings] = [await emptyFolder(t), await emptyFolder(t), [] as string[]]
-  const owner: TrashOwner = {
+  const owner: TrashDeps = {
     dir: root,
     journal: join(state, 'journal'),
     reporter: { report: (each) => void warnings.push(formatReport(each)) },

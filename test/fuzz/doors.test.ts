@@ -9,7 +9,7 @@ import { WebSocket } from 'ws'
 import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import '../../lib/http/server.js'
-import { liveVersion } from '../../lib/http/live/protocol.js'
+import { liveProtocolVersion } from '../../lib/http/live/protocol.js'
 import type { Telepathine } from '../../lib/index.js'
 import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { Dispatcher } from '../../lib/work/index.js'
@@ -82,7 +82,7 @@ long('a peer survives mutated datagrams and frames while a dashboard is connecte
   await once(page, 'open')
   const shown: unknown[] = []
   page.on('message', (message) => shown.push(message))
-  page.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { keys: {}, stream: {} } }))
+  page.send(JSON.stringify({ type: 'hello', version: liveProtocolVersion, want: { keys: {}, stream: {} } }))
   while (shown.length === 0) await world.run(10)
   for (let i = 0; i < 20; i++) {
     other.set(`k${i}`, { i, text: 'x'.repeat(i) }, i % 3 === 0 ? world.clock.wall() + 50 : undefined)

@@ -2,7 +2,14 @@
 import assert from 'node:assert/strict'
 import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
-import { bulkBit, maxChunkBytes, encodeAcks, endOfStream, FrameDecoder, moreBit } from '../../lib/net/tcp/frame.js'
+import {
+  bulkBit,
+  maxChunkBytes,
+  encodeAcks,
+  endOfStream,
+  FrameDecoder,
+  moreChunksBit,
+} from '../../lib/net/tcp/frame.js'
 import { chunk, compressedChunk, compressedZeros } from '../fixtures/chunks.js'
 
 interface Settings {
@@ -42,8 +49,8 @@ function decode(bytes: Uint8Array, { limitBytes, allowsCompression }: Settings, 
     const { savedBytes } = decoder
     at += piece.length
     reason = decoder.push(piece)?.reason
-    assert.ok(decoder.heldBytes <= limitBytes + maxChunkBytes, 'holds more than a frame and a chunk')
-    assert.ok(deliveredBytes + decoder.heldBytes <= factor * at + 1_024, 'the input expands too much')
+    assert.ok(decoder.bufferedBytes <= limitBytes + maxChunkBytes, 'holds more than a frame and a chunk')
+    assert.ok(deliveredBytes + decoder.bufferedBytes <= factor * at + 1_024, 'the input expands too much')
     assert.ok(decoder.savedBytes >= savedBytes, 'savedBytes decreased')
   }
   const usedCompression = decoder.savedBytes > 0 || frames.includes('ack')
@@ -68,7 +75,7 @@ const plain = (text: string, flags = 0): Buffer => chunk(flags, Buffer.from(text
 export function plainStreams(): Uint8Array[] {
   return [
     Buffer.concat([plain('abc'), plain(''), plain('x')]),
-    Buffer.concat([chunk(bulkBit + moreBit, Buffer.alloc(maxChunkBytes)), plain('hi'), plain('12345', bulkBit)]),
+    Buffer.concat([chunk(bulkBit + moreChunksBit, Buffer.alloc(maxChunkBytes)), plain('hi'), plain('12345', bulkBit)]),
     endOfStream,
   ]
 }
@@ -78,7 +85,7 @@ export function readPlainStream(bytes: Uint8Array): void {
 }
 
 const limits = [100_000, 3_000, maxChunkBytes + 3_000]
-const bulkStart = compressedZeros(maxChunkBytes, maxChunkBytes / 8, bulkBit + moreBit)
+const bulkStart = compressedZeros(maxChunkBytes, maxChunkBytes / 8, bulkBit + moreChunksBit)
 
 function input(limit: number, startsBulk: 0 | 1, ...chunks: Uint8Array[]): Buffer {
   return Buffer.concat([Uint8Array.of(limit, startsBulk), ...chunks])

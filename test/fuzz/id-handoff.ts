@@ -4,7 +4,7 @@
  * it up first.
  */
 import assert from 'node:assert/strict'
-import { sparesKey } from '../../lib/gossip/tables/id-handoff.js'
+import { spareIdsKey } from '../../lib/gossip/tables/id-handoff.js'
 import { Step } from '../../lib/gossip/tables/steps.js'
 import { maxSpareIds } from '../../lib/gossip/tables/writer-ids.js'
 import { Cluster } from '../gossip/fixtures/cluster.js'
@@ -46,7 +46,7 @@ function victimIn(role: (typeof roles)[number]): (bytes: Uint8Array) => void {
   const { gossip } = victim
   if (role === 'joining') {
     // Leave the joining peer waiting for an ID: the sender advertises a spare one, but the request for it is dropped.
-    sender.set(sparesKey, '\0\x01')
+    sender.set(spareIdsKey, '\0\x01')
     let isAsked = false
     intercept(sender, Step.wantsId, () => {
       isAsked = true

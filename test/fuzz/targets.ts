@@ -6,14 +6,14 @@ import { TelepathineError } from '../../lib/common/errors.js'
 import { offersNetworkKey } from '../../lib/net/auth/client-hello.js'
 import { decodeHello, encodeHello } from '../../lib/net/tcp/hello.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
-import { Seal } from '../../lib/net/auth/seal.js'
+import { DatagramCipher } from '../../lib/net/auth/seal.js'
 import { preamble, sniffProtocol, sniffSharedPort } from '../../lib/net/tcp/sniff.js'
 import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
 import { writeAttemptFields, CallFlag, createCallMessage, readCall } from '../../lib/work/wire/call-message.js'
 import {
-  createFrameHead,
+  createFrameHeader,
   MessageKind,
-  readFrameHead,
+  readFrameHeader,
   readMessages,
   createSerialListMessages,
 } from '../../lib/work/wire/frame.js'
@@ -243,7 +243,7 @@ function readOpening(bytes: Uint8Array): void {
  */
 function seal(): (bytes: Uint8Array) => void {
   const ring = new Keyring(['a key for fuzzing only'], 'fuzz')
-  const [ours, theirs] = [new Seal(ring), new Seal(ring)]
+  const [ours, theirs] = [new DatagramCipher(ring), new DatagramCipher(ring)]
   return (bytes) => {
     assert.ok('cause' in ours.open(bytes))
     const sealed = theirs.seal([bytes])
@@ -271,12 +271,12 @@ function workFrames(): Uint8Array[] {
     new Uint8Array(30),
   )
   const serials = createSerialListMessages(MessageKind.call, [{ serial: 1 }, { serial: 2 }])
-  return [Buffer.concat([createFrameHead(1, 2), call, keyed, traced, ...serials])]
+  return [Buffer.concat([createFrameHeader(1, 2), call, keyed, traced, ...serials])]
 }
 
 function readWork(bytes: Uint8Array): void {
   const frame = Buffer.from(bytes)
-  if (readFrameHead(frame) === undefined) return
+  if (readFrameHeader(frame) === undefined) return
   let read = 0
   readMessages(frame, ({ at, end }) => {
     assert.ok(at <= end && end <= frame.length)

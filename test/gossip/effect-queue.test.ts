@@ -8,9 +8,9 @@ t.test('take() returns each queued effect once, in the order they were added', a
   t.equal(outbox.send('news', 'a:1', 'datagram', [one, two]), 3)
   outbox.send('repair', 'b:1', 'stream', [two])
   outbox.notify({ kind: 'drain' })
-  outbox.link(['a:1'])
-  outbox.link(['b:1'])
-  outbox.drop('c:1')
+  outbox.setConnectedPeers(['a:1'])
+  outbox.setConnectedPeers(['b:1'])
+  outbox.disconnect('c:1')
   t.same(outbox.take(), {
     sends: [
       { to: 'a:1', via: 'datagram', parts: [one, two], isRepair: false },

@@ -10,12 +10,12 @@ t.test('a result is kept under a random token until it is removed', async (t) =>
   t.match(a.token, /^[\w-]{24}$/)
   t.not(a.token, b.token)
   t.equal(results.find(a.token).outcome, undefined)
-  results.settle(a, 200, '1')
+  results.storeResponse(a, 200, '1')
   t.strictSame(results.find(a.token).outcome, { status: 200, text: '1' })
   results.remove(a)
   results.remove(a)
   t.throws(() => results.find(a.token), gone)
-  results.settle(a, 200, 'late')
+  results.storeResponse(a, 200, 'late')
   t.throws(() => results.find(a.token), gone)
   results.close()
 })
@@ -26,8 +26,8 @@ t.test('at the limit of 1,000 results, the oldest finished result is evicted, bu
   t.throws(() => results.add(() => undefined), { code: 'ERR_OVERLOAD' })
   const [first, second, third] = all
   if (!first || !second || !third) throw new Error('unreachable')
-  results.settle(second, 200, '2')
-  results.settle(first, 200, '1')
+  results.storeResponse(second, 200, '2')
+  results.storeResponse(first, 200, '1')
   results.add(() => undefined)
   t.throws(() => results.find(second.token), gone, 'it finished first')
   t.ok(results.find(first.token))
@@ -39,7 +39,7 @@ t.test('the oldest results are evicted when their total size exceeds 64 MiB', as
   const results = new AsyncResults()
   const text = 'x'.repeat(30 << 20)
   const all = Array.from({ length: 3 }, () => results.add(() => undefined))
-  for (const result of all) results.settle(result, 200, text)
+  for (const result of all) results.storeResponse(result, 200, text)
   const there = all.map(({ token }) => {
     try {
       return results.find(token).token === token
@@ -57,7 +57,7 @@ t.test('a result expires 10 minutes after its task has finished', async (t) => {
   const results = new AsyncResults()
   const [pending, finished] = [results.add(() => undefined), results.add(() => undefined)]
   clock.tick(1_000)
-  results.settle(finished, 200, '1')
+  results.storeResponse(finished, 200, '1')
   clock.tick(10 * 60_000 - 1)
   t.ok(results.has(finished.token))
   clock.tick(1)
@@ -70,7 +70,7 @@ t.test('close() cancels pending tasks', async (t) => {
   const results = new AsyncResults()
   const cancelled: string[] = []
   const [done, running] = [results.add(() => cancelled.push('done')), results.add(() => cancelled.push('running'))]
-  results.settle(done, 200, '')
+  results.storeResponse(done, 200, '')
   results.close()
   t.strictSame(cancelled, ['running'])
   t.throws(() => results.find(running.token), gone)

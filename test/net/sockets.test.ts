@@ -13,7 +13,7 @@ import { encodeHello } from '../../lib/net/tcp/hello.js'
 import { KeyAuthenticator } from '../../lib/net/auth/key-authenticator.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
 import type { SocketLimits } from '../../lib/net/limits.js'
-import { sealOverheadBytes } from '../../lib/net/auth/seal.js'
+import { encryptionOverheadBytes } from '../../lib/net/auth/seal.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
 import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { transportContract } from '../contract/transport.js'
@@ -29,7 +29,7 @@ await transportContract(() => new SocketTransport())
 
 const keyed = {
   open: () => ({ security: new Keyring(['a key that nobody knows'], 'test') }),
-  datagramOverheadBytes: sealOverheadBytes,
+  datagramOverheadBytes: encryptionOverheadBytes,
 }
 const certified = {
   open: () => ({ security: new Certificates(certificatesOf('one'), '127.0.0.1'), udp: false }),

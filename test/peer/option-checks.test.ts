@@ -7,7 +7,7 @@ import t from 'tap'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Certificates } from '../../lib/net/auth/certificates.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
-import { sealOverheadBytes } from '../../lib/net/auth/seal.js'
+import { encryptionOverheadBytes } from '../../lib/net/auth/seal.js'
 import { checkOptions } from '../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import { stampBytes } from '../../lib/peer/hybrid-logical-clock.js'
@@ -131,7 +131,7 @@ t.test('an invalid option throws an error that gives its name, the allowed value
 t.test('a network key reduces the maximum datagram size by the encryption overhead', async (t) => {
   const { security, gossip } = checkOptions({ network: ['sixteen letters!', 'the one before it'] })
   t.type(security, Keyring)
-  t.equal(gossip.maxDatagramBytes, defaultConfig.maxDatagramBytes - sealOverheadBytes)
+  t.equal(gossip.maxDatagramBytes, defaultConfig.maxDatagramBytes - encryptionOverheadBytes)
   t.equal(gossip.udp, true)
 })
 

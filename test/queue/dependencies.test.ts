@@ -6,7 +6,7 @@ import { forEver, queuedCrew } from '../work/fixtures/simulated.js'
 
 t.test('isSuccess() is true for an encoded result and false for an encoded failure', async (t) => {
   const common = { peer: 'p', attempt: 1 }
-  const result = { form: 0, bytes: new Uint8Array(100_000), blob: undefined } as const
+  const result = { format: 0, bytes: new Uint8Array(100_000), blob: undefined } as const
   t.equal(isSuccess(encodeOutcome({ ...common, isDone: true, result })), true)
   for (const record of [undefined, toErrorRecord(new Error('no'), true)]) {
     t.equal(isSuccess(encodeOutcome({ ...common, isDone: false, code: 'ERR_HANDLER', message: '', record })), false)

@@ -71,13 +71,13 @@ export class CommandGenerator {
 
   next(): Command {
     const payload = this.#randomPayload()
-    const wanted = this.#rollTrait('burst') ? this.#oneOf(3, 10, 40, 150, 700, 3_000, 12_000) : 1
+    const wanted = this.#shouldUseTrait('burst') ? this.#oneOf(3, 10, 40, 150, 700, 3_000, 12_000) : 1
     const use = this.#createCommand(
       this.#oneOf(...this.#world.features),
       payload,
       this.#takeFromBudget(wanted, payload.size),
     )
-    if (!this.#rollTrait('react')) return use
+    if (!this.#shouldUseTrait('react')) return use
     const command = this.#oneOf(use, use, { op: 'throw' }, { op: 'stop' })
     return { op: 'react', on: this.#oneOf(...handlerKinds), command }
   }
@@ -129,7 +129,7 @@ export class CommandGenerator {
       case 'calls':
         return this.#calls.next(payload, count)
       case 'presence':
-        if (this.#rollTrait('delete')) return { op: 'untrack', count }
+        if (this.#shouldUseTrait('delete')) return { op: 'untrack', count }
         return { op: 'track', name: this.#oneOf(...this.#keys), count }
       case 'counters':
         return { op: 'add', amount: this.#oneOf(1, 1, 41, -7, 0.1, 0.7) }
@@ -139,16 +139,17 @@ export class CommandGenerator {
   }
 
   #createWriteCommand(space: KeyScope, writing: Payload & { count: number; heedsDrain: boolean }): Command {
-    const isLong = space === 'keys' && this.#rollTrait('large')
+    const isLong = space === 'keys' && this.#shouldUseTrait('large')
     const key = isLong ? 'k'.repeat(this.#randomSizeNearLimit('maxKeyBytes')) : this.#oneOf(...this.#keys)
-    if (this.#rollTrait('delete')) return { op: 'delete', space, key, count: writing.count }
-    const hasLifetime = space !== 'beliefs' && this.#rollTrait('lifetime')
+    if (this.#shouldUseTrait('delete')) return { op: 'delete', space, key, count: writing.count }
+    const hasLifetime = space !== 'beliefs' && this.#shouldUseTrait('lifetime')
     const ttlMs = this.#oneOf(...this.#lifetimesMs) * this.#slowness
     return { op: 'set', space, key, ...writing, ...(hasLifetime && { ttlMs }) }
   }
 
   #randomPayload(): Payload {
-    if (this.#rollTrait('nested')) return { shape: this.#oneOf(...nestedShapes), size: 1 + this.#random.below(120) }
+    if (this.#shouldUseTrait('nested'))
+      return { shape: this.#oneOf(...nestedShapes), size: 1 + this.#random.below(120) }
     const shape = this.#oneOf(...flatShapes)
     if (shape === 'number') return { shape, size: 0 }
     const large = this.#oneOf(
@@ -157,7 +158,7 @@ export class CommandGenerator {
       70_000,
       this.#randomSizeNearLimit('maxValueBytes'),
     )
-    const size = this.#rollTrait('large') && large < this.#budget.bytes ? large : this.#oneOf(10, 30, 100, 1_000)
+    const size = this.#shouldUseTrait('large') && large < this.#budget.bytes ? large : this.#oneOf(10, 30, 100, 1_000)
     return { shape, size }
   }
 
@@ -174,7 +175,7 @@ export class CommandGenerator {
     return count
   }
 
-  #rollTrait(what: WorkloadTrait): boolean {
+  #shouldUseTrait(what: WorkloadTrait): boolean {
     return randomChance(this.#random, this.#chances[what])
   }
 

@@ -58,7 +58,7 @@ export class CounterHandoffGenerator {
     const isCutOff = hasFault && how !== 'overlap' && randomChance(this.#random, 0.4)
     if (hasFault && !joinsSlowly && !isCutOff)
       this.#delayIncrements(machine, this.#oneOf(successor, seed, other).machine)
-    if (joinsSlowly) this.#startSlowly(successor, machine)
+    if (joinsSlowly) this.#startWithStaleSync(successor, machine)
     else if (how === 'overlap') this.#addSteps(successor, this.#createShortWait())
     if (isCutOff) this.#incrementWhilePartitioned(leaver)
     else this.#increment(leaver)
@@ -97,7 +97,7 @@ export class CounterHandoffGenerator {
    * Starts a peer with high latency on its requests, and then drops the broadcasts to it, so that the state it copies
    * while joining becomes outdated.
    */
-  #startSlowly(joiner: StartStep, leaver: number): void {
+  #startWithStaleSync(joiner: StartStep, leaver: number): void {
     const machines = this.#getRunningPeers().map(({ machine }) => machine)
     const ms = this.#oneOf(100, 200)
     for (const to of machines)

@@ -14,9 +14,9 @@ export class DialCountingTransport extends RejectableTransport {
   now: () => number = () => 0
   readonly #failures = new Map<string, { readonly times: number[]; peak: number }>()
 
-  override failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
+  override onLinkFailed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
     if (wasDialling) this.#recordFailure(link.peer, this.now())
-    super.failed(link, how, wasDialling, framesLost)
+    super.onLinkFailed(link, how, wasDialling, framesLost)
   }
 
   /** Resets the counts, because a restarted peer also resets its retry delays. */

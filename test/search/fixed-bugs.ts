@@ -9,7 +9,7 @@ import {
   commands,
   commandsIn,
   hasCommand,
-  excuseInPastReleases,
+  skipRuleInPastReleases,
   usesFeature,
   limits,
   peakProcessCount,
@@ -19,18 +19,18 @@ import {
   steps,
   when,
   type PlanRewrite,
-  type Switch,
+  type BugSwitch,
 } from './rewrite.js'
 import {
-  isAbsence,
-  isBulky,
+  isPartitionOrLongStall,
+  isLargeWrite,
   isCrash,
-  isEnd,
+  isExit,
   isStart,
   isStop,
   noStopInHandlers,
   withDefaultStateLimit,
-  settleBeforeSleep,
+  settleBeforeSuspend,
   limitStalls,
   wait,
 } from './triggers.js'
@@ -48,7 +48,7 @@ const removeRoutingKeys = commands((command) => {
 })
 
 /** Bugs in releases up to 1.8.0. */
-export const discoveryBugs: Readonly<Record<string, Switch>> = {
+export const bugsThroughV18: Readonly<Record<string, BugSwitch>> = {
   /**
    * A joining peer reported the end of its partial copy as the end of the log, so other peers treated later events in
    * that log as new.
@@ -65,15 +65,15 @@ export const discoveryBugs: Readonly<Record<string, Switch>> = {
 }
 
 /** Bugs in releases up to 1.7.0. Both were in the receiving peer. */
-export const silentGapBugs: Readonly<Record<string, Switch>> = {
+export const bugsThroughV17: Readonly<Record<string, BugSwitch>> = {
   /** `joined()` resolved without the keys that their writer had updated during the initial sync. */
-  'joined-lacks-rewritten-keys': excuseInPastReleases('joinedHotKeys'),
+  'joined-lacks-rewritten-keys': skipRuleInPastReleases('joinedHotKeys'),
   /** A peer didn't count lost events if their sender started, or was forgotten, while that peer was unreachable. */
-  'member-misses-events-in-silence': excuseInPastReleases('eventCounted'),
+  'member-misses-events-in-silence': skipRuleInPastReleases('eventCounted'),
 }
 
 /** Bugs in releases up to 1.5.0. */
-export const bugsThroughV15: Readonly<Record<string, Switch>> = {
+export const bugsThroughV15: Readonly<Record<string, BugSwitch>> = {
   /**
    * A peer that couldn't receive anything was still considered alive, or flapped. The switch replaces that fault with
    * cut links, which have the same effect on the peer but exempt the round from the check.
@@ -97,13 +97,13 @@ export const bugsThroughV15: Readonly<Record<string, Switch>> = {
   }),
   /** If a peer's digest of all logs didn't fit in a datagram, the peer retried a missing seed without any delay. */
   'seed-dialled-without-pause': when(
-    releaseMayLoseSeed,
+    pastReleaseMayLoseSeed,
     steps((step) => (step.op === 'visit' ? [] : step)),
   ),
 }
 
 /** Bugs in releases up to 1.2.0. */
-export const bugsThroughV12: Readonly<Record<string, Switch>> = {
+export const bugsThroughV12: Readonly<Record<string, BugSwitch>> = {
   /**
    * If a call ended while its handler was waiting for a slot or for its stream's source, the handler hung and leaked
    * both.
@@ -148,7 +148,7 @@ export const bugsThroughV12: Readonly<Record<string, Switch>> = {
 }
 
 /** Bugs that only 1.0.0 and 1.1.0 have. */
-export const bugsThroughV11: Readonly<Record<string, Switch>> = {
+export const bugsThroughV11: Readonly<Record<string, BugSwitch>> = {
   'long-log-stops': commands((command) =>
     'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command,
   ),
@@ -184,10 +184,10 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   ),
   /** `stop()` dropped any data that was waiting to be sent, including the leave message. */
   'stop-drops-last-writes': when(
-    hasCommand(isBulky),
+    hasCommand(isLargeWrite),
     noStopInHandlers,
     steps((step, round) => {
-      if (!isStop(step) || !commandsIn(round).some(isBulky)) return step
+      if (!isStop(step) || !commandsIn(round).some(isLargeWrite)) return step
       return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
     }),
   ),
@@ -210,7 +210,7 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   ),
   /** Peers that crashed at the same time were detected late. */
   'neighbours-noticed-late': steps((step, round) =>
-    isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step,
+    isCrash(step) && round.some(isExit) && !round.some(isPartitionOrLongStall) ? [wait(5_000), step] : step,
   ),
   /**
    * If a peer stalled for over a minute, it then took just as long again to detect a crash that had happened during the
@@ -222,7 +222,7 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   ),
   /** After a stall, a peer relayed the keys and events of a departed peer that the others had already forgotten. */
   'sleeper-passes-on-old-keys': when(
-    (plan) => usesFeature('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
+    (plan) => usesFeature('keys', 'beliefs', 'events')(plan) && plan.steps.some(isExit),
     limitStalls((plan) => Math.min(limitRange(plan, 'forgetAfterMS')[0], 30_000) / 2),
   ),
   /** A peer that had forgotten a sender received that sender's unexpired events a second time. */
@@ -236,7 +236,7 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
     steps((step) => (step.op === 'cycle' ? [] : step)),
   ),
   /** The deletion of a `believe` key only lasted for a day. */
-  'believed-key-returns': when(usesFeature('beliefs'), settleBeforeSleep),
+  'believed-key-returns': when(usesFeature('beliefs'), settleBeforeSuspend),
   /**
    * Calls to a peer failed permanently if its incarnation number, which is a timestamp, had advanced by 25 to 49 days.
    */
@@ -270,21 +270,24 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   'later-delete-loses': commands((command) => (command.op === 'delete' ? { ...command, ifPresent: true } : command)),
   /** A departed peer's log restored a deleted key once the key's tombstone expired. */
   'deleted-key-returns-after-deploy': when(
-    (plan) => usesFeature('maps')(plan) && plan.steps.some(isEnd),
+    (plan) => usesFeature('maps')(plan) && plan.steps.some(isExit),
     limits(({ forgetAfterMS }, { world }) => ({ forgetAfterMS: Math.min(forgetAfterMS, world.deletionMS / 2) })),
   ),
   /**
    * A value with a renewed TTL expired without leaving a tombstone, so a peer that had been away could restore an old
    * value.
    */
-  'renewed-lifetime-revives-old-value': when((plan) => plan.steps.some(isAbsence), withMinMapTTL(30 * dayMs)),
+  'renewed-lifetime-revives-old-value': when(
+    (plan) => plan.steps.some(isPartitionOrLongStall),
+    withMinMapTTL(30 * dayMs),
+  ),
   /** If a value expired in transit, the previous value stayed readable for several seconds. */
   'old-value-lingers': when(
     (plan) => plan.world.pace === 'wan' || plan.steps.some(({ op }) => op === 'stall'),
     withMinMapTTL(3_000),
   ),
   /** If a tombstone expired in transit, the peers disagreed permanently. */
-  'maps-disagree-after-sleep': when(usesFeature('maps'), settleBeforeSleep),
+  'maps-disagree-after-sleep': when(usesFeature('maps'), settleBeforeSuspend),
   /** Shared entries were lost if peers were replaced faster than the remaining peers could take those entries over. */
   'restart-loses-entries': when(
     usesSharedData,
@@ -292,9 +295,9 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
     when(
       usesSharedData,
       noStopInHandlers,
-      when(hasCommand(isBulky), withDefaultCopyLimit),
+      when(hasCommand(isLargeWrite), withDefaultMaxLegacyCopies),
       steps((step, round) =>
-        isEnd(step) ? [...(round.some(isMembershipChange) ? [settle] : []), step, settle] : step,
+        isExit(step) ? [...(round.some(isMembershipChange) ? [settle] : []), step, settle] : step,
       ),
     ),
   ),
@@ -324,7 +327,7 @@ function getPeersRunningAt(step: Step, plan: Plan): StartStep[] {
 }
 
 /** Whether a peer on an earlier release may lose one of its seeds at some point after the `visit` step. */
-function releaseMayLoseSeed(plan: Plan): boolean {
+function pastReleaseMayLoseSeed(plan: Plan): boolean {
   const visit = plan.steps.findIndex(({ op }) => op === 'visit')
   if (visit < 0) return false
   const later = plan.steps.slice(visit).filter((step) => step.op === 'start')
@@ -340,7 +343,7 @@ function releaseMayLoseSeed(plan: Plan): boolean {
  * exit would take too much CPU time.
  */
 function dropSharedDataIfManyExits(plan: Plan): Plan {
-  const ends = plan.steps.filter(isEnd).length
+  const ends = plan.steps.filter(isExit).length
   if (ends * (plan.steps.filter(isStart).length - ends) <= 60) return plan
   const features = plan.world.features.filter((name) => !/maps|counters|beliefs/.test(name))
   return { ...plan, world: { ...plan.world, features } }
@@ -350,7 +353,7 @@ function dropSharedDataIfManyExits(plan: Plan): Plan {
  * Restores the default `maxLegacyCopies` threshold, so that peers take over a departed peer's shared entries quickly.
  * The test can't observe a takeover, so it must finish before the cluster is treated as settled.
  */
-function withDefaultCopyLimit(plan: Plan): Plan {
+function withDefaultMaxLegacyCopies(plan: Plan): Plan {
   const { maxLegacyCopies: _, ...thresholds } = plan.world.thresholds
   return { ...plan, world: { ...plan.world, thresholds } }
 }
@@ -363,5 +366,5 @@ function withMinMapTTL(ms: number): PlanRewrite {
 }
 
 function isMembershipChange(step: Step): boolean {
-  return isStart(step) || isEnd(step)
+  return isStart(step) || isExit(step)
 }

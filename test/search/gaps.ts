@@ -8,7 +8,7 @@ const maxPeers = 6
 const entryOverheadBytes = 150
 
 /** Generates extra rounds for the end of a plan, in which a peer could miss keys or events without noticing. */
-export class GapRoundGenerator {
+export class MissedDataStepGenerator {
   readonly #basePlan: Plan
   readonly #random: Random
   readonly #releases: number
@@ -28,8 +28,8 @@ export class GapRoundGenerator {
     const { features } = this.#basePlan.world
     const { length } = this.#getRunningPeers()
     if (length === 0 || length > maxPeers) return []
-    if (features.includes('keys')) this.#joinDuringRewrites()
-    if (features.includes('events')) this.#publishDuringAbsence()
+    if (features.includes('keys')) this.#joinDuringKeyUpdates()
+    if (features.includes('events')) this.#publishWhileUnreachable()
     return this.#steps
   }
 
@@ -37,7 +37,7 @@ export class GapRoundGenerator {
    * Adds steps in which peers join while a writer keeps updating its keys, at a rate that the joining peers' links can
    * carry.
    */
-  #joinDuringRewrites(): void {
+  #joinDuringKeyUpdates(): void {
     const writer = this.#oneOf(...this.#getRunningPeers())
     const size = this.#oneOf(200, 1_000)
     const bytes = Math.min(this.#oneOf(400_000, 1_000_000), limitRange(this.#basePlan, 'maxStateBytes')[0] / 2)
@@ -61,7 +61,7 @@ export class GapRoundGenerator {
    * before it returns. The sender may be a peer that it already knows, a new or restarted peer, or one that it forgets
    * in the meantime.
    */
-  #publishDuringAbsence(): void {
+  #publishWhileUnreachable(): void {
     while (this.#getRunningPeers().length < 3)
       this.#addSteps(this.#createStartStep(this.#oneOf(...this.#getRunningPeers())), { op: 'ready' })
     if (this.#steps.at(-1)?.op === 'ready') this.#addSteps(settle)

@@ -3,10 +3,13 @@ import { thresholds } from '../../lib/common/pure/thresholds.js'
 import { generatePlan } from './generate-plan.js'
 import { features, type Plan, type Step } from './plan.js'
 import { commandsIn } from './rewrite.js'
-import { applySwitches, getSwitchNames } from './switches.js'
+import { applyBugSwitches, getBugSwitchNames } from './switches.js'
 import { loweredPersistenceThresholds } from './thresholds.js'
 
-const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), getSwitchNames(false)).plan)
+const plans = Array.from(
+  { length: 300 },
+  (_, seed) => applyBugSwitches(generatePlan(seed), getBugSwitchNames(false)).plan,
+)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
 
 t.test('a random seed always generates the same plan, which survives a JSON round trip', async (t) => {
@@ -98,9 +101,9 @@ t.test('in a mixed cluster, only peers of older releases are exempt from sustain
     { ...start, machine: 1 },
   ]
   const switched = (step: Step): Plan['steps'] =>
-    applySwitches(
+    applyBugSwitches(
       { world: generatePlan(1).world, steps: [...starts, step] },
-      getSwitchNames(true, false),
+      getBugSwitchNames(true, false),
     ).plan.steps.slice(2)
   t.strictSame(switched({ op: 'deafen', machine: 1 }), [{ op: 'deafen', machine: 1 }])
   t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])

@@ -6,7 +6,7 @@ import { randomChance, pick, seededRandom, shuffle, type Random } from '../../li
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { generateCallLimits } from './calls/generate-plan.js'
 import { CounterHandoffGenerator } from './counter-handoffs.js'
-import { GapRoundGenerator } from './gaps.js'
+import { MissedDataStepGenerator } from './gaps.js'
 import { SustainedFaultGenerator } from './sustained-faults.js'
 import { LowBandwidthGenerator } from './low-bandwidth.js'
 import { defaultLimits, features, type Limits, type Plan, type Step, type World } from './plan.js'
@@ -15,16 +15,20 @@ import { StepGenerator, type RunSize } from './step-generator.js'
 import { loweredThresholds } from './thresholds.js'
 
 /** Each range of this many consecutive random seeds includes one `huge` run and one `long` run. */
-const rareSizePeriod = 250
+const specialRunSeedInterval = 250
 /** The probability that a normal-sized run ends with the long-lasting faults in `sustained-faults.ts`. */
 const sustainedFaultChance = 0.4
 /** The probability that a normal-sized run ends on low-bandwidth links, if it has data and a suitable cluster size. */
 const lowBandwidthChance = 0.3
 /** The probability that a normal-sized run ends with the rounds in `gaps.ts`, if it uses keys or events. */
-const gapRoundsChance = 0.5
+const missedDataStepsChance = 0.5
 
 export function runSizeForSeed(seed: number): RunSize {
-  return seed % rareSizePeriod === 0 ? 'huge' : seed % rareSizePeriod === rareSizePeriod / 2 ? 'long' : 'usual'
+  return seed % specialRunSeedInterval === 0
+    ? 'huge'
+    : seed % specialRunSeedInterval === specialRunSeedInterval / 2
+      ? 'long'
+      : 'usual'
 }
 
 /** @param releases the number of earlier releases that run alongside the current one */
@@ -45,8 +49,8 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
   steps.push(...last)
   const gaps = seededRandom(seed).fork('gaps')
   const gapRounds =
-    size === 'usual' && randomChance(gaps, gapRoundsChance)
-      ? new GapRoundGenerator({ world, steps }, releases, gaps).generate()
+    size === 'usual' && randomChance(gaps, missedDataStepsChance)
+      ? new MissedDataStepGenerator({ world, steps }, releases, gaps).generate()
       : []
   steps.push(...gapRounds)
   // The low-bandwidth round has a time limit. So does the gap round for keys, because a joining peer waits only 10 s

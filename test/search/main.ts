@@ -23,13 +23,13 @@ import { formatPlan, readPlan } from './plan-file.js'
 import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
 import {
-  applySwitches,
-  hasDiscoveryBugs,
+  applyBugSwitches,
+  hasBugsThroughV18,
   hasBugsThroughV15,
-  hasSilentGaps,
+  hasBugsThroughV17,
   isEarlyRelease,
   hasBugsThroughV12,
-  getSwitchNames,
+  getBugSwitchNames,
 } from './switches.js'
 import { Tally } from './tally.js'
 
@@ -80,12 +80,12 @@ const options = command.parse().opts<SearchOptions>()
 const isReal = options.real === true
 if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
 const releases = await Promise.all(options.beside.map(loadRelease))
-const applicableSwitches = getSwitchNames(
+const applicableSwitches = getBugSwitchNames(
   releases.some(hasBugsThroughV15),
   releases.some(hasBugsThroughV12),
   releases.some(isEarlyRelease),
-  releases.some(hasSilentGaps),
-  releases.some(hasDiscoveryBugs),
+  releases.some(hasBugsThroughV17),
+  releases.some(hasBugsThroughV18),
 )
 const activeSwitches = applicableSwitches.filter((name) => !options.allow.includes(name))
 
@@ -124,7 +124,7 @@ if (searchModeName === 'durable') {
     rules,
     generatePlan: (seed) => generatePlan(seed, isReal ? 'real' : runSizeForSeed(seed), releases.length),
     run: (plan, isTraced) => {
-      const { plan: allowed, unchecked } = applySwitches(
+      const { plan: allowed, unchecked } = applyBugSwitches(
         options.signed === true ? withSignedLogs(plan) : plan,
         activeSwitches,
       )
@@ -200,7 +200,9 @@ function exitWithPlanError(error: unknown): never {
 }
 
 function formatReplayCommand(seed: number): string {
-  const allowed = getSwitchNames(true).every((name) => options.allow.includes(name)) ? 'all' : options.allow.join(',')
+  const allowed = getBugSwitchNames(true).every((name) => options.allow.includes(name))
+    ? 'all'
+    : options.allow.join(',')
   return [
     'npm run search --',
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
@@ -227,7 +229,7 @@ function parseWholeNumber(text: string): number {
 }
 
 function parseSwitchNames(text: string): string[] {
-  const known = getSwitchNames(true)
+  const known = getBugSwitchNames(true)
   const names = text === 'all' ? known : text.split(',')
   if (names.every((name) => known.includes(name))) return names
   throw new InvalidArgumentError(`It must be "all", or a list of ${known.join(', ')}.`)

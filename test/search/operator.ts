@@ -1,6 +1,6 @@
 import type { ReleaseCapabilities, Fact, FactData } from './facts.js'
 import {
-  agreementMs,
+  convergenceTimeoutMs,
   defaultLimits,
   timingPresets,
   type NetworkStep,
@@ -17,7 +17,7 @@ export const maxHarmlessStallMs = 100
  * How long to wait before first polling whether the cluster has settled, and how long it must then stay unchanged.
  * `brief` is used if there were only small writes and no faults.
  */
-const settleTimesMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
+const settleTimesMs = { brief: [2_000, 1_000], long: [convergenceTimeoutMs, 5_000] } as const
 /** If the cluster is still changing after this many polls, its state is read anyway. */
 const maxSettlePolls = 100
 /** Time limit for `joined()`, `stop()`, or a response from a process. */
@@ -248,7 +248,7 @@ export class SearchOperator {
     this.#applyNetworkStep({ op: 'heal' })
     const faultsEnd = Math.max(this.#cloggedUntil, ...[...this.#processes.values()].map((each) => each.stalledUntil))
     await stage.wait(Math.max(0, faultsEnd - stage.now()) + 1)
-    await this.#commandAll('disarm')
+    await this.#sendToAllAndWait('disarm')
     const processes = [...this.#processes.values()]
     await this.#waitFor('stop() in a handler', () => processes.every(({ phase }) => phase !== 'stopping'))
     for (const process of processes) if (process.phase === 'stopped') this.#remove(process, false)
@@ -256,19 +256,19 @@ export class SearchOperator {
     for (let round = 0, before = NaN; round < maxSettlePolls; round++, before = this.#checksum) {
       const [firstMs, laterMs] = this.#needsLongSettle ? settleTimesMs.long : settleTimesMs.brief
       await stage.wait((round === 0 ? firstMs : laterMs) * this.#slowness)
-      await this.#commandAll('sum')
+      await this.#sendToAllAndWait('sum')
       if (this.#checksum === before) break
     }
-    await this.#commandAll('view')
+    await this.#sendToAllAndWait('view')
     this.#needsLongSettle = false
     this.#report(0, { is: 'settled' })
     await this.#sendProbeCalls()
   }
 
   async #catchUp(): Promise<void> {
-    await this.#commandAll('disarm')
+    await this.#sendToAllAndWait('disarm')
     for (;;) {
-      await this.#commandAll('poll')
+      await this.#sendToAllAndWait('poll')
       this.#report(0, { is: 'compared' })
       if (!this.#isCatchingUp()) return
       await this.#stage.wait(pollIntervalMs)
@@ -276,7 +276,7 @@ export class SearchOperator {
   }
 
   /** Sends a command to all running processes, and waits until they have all responded. */
-  async #commandAll(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
+  async #sendToAllAndWait(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
     const asked = this.#getRunningProcesses()
     this.#checksum = 0
     for (const process of asked) {

@@ -50,7 +50,7 @@ export const timingPresets = {
 /** The `timeoutMS` option for each `stop()` call, before it is multiplied by the timing preset's `slowness`. */
 export const stopTimeoutMs = 10_000
 /** Peers that can reach each other must converge within this time, multiplied by the timing preset's `slowness`. */
-export const agreementMs = 15_000
+export const convergenceTimeoutMs = 15_000
 /** The smallest MTU that peers must work with. */
 export const minMtu = 1_280
 /** The sliding window in which failed connection attempts are counted. It is the same for all timing presets. */

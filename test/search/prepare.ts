@@ -1,5 +1,5 @@
 import { checks } from '../../lib/common/pure/checks.js'
-import { crossings, thresholds, type Threshold } from '../../lib/common/pure/thresholds.js'
+import { thresholdHits, thresholds, type Threshold } from '../../lib/common/pure/thresholds.js'
 import type { World } from './plan.js'
 
 /** The names of the peers that have warned that their writes didn't reach any other peer. */
@@ -40,7 +40,7 @@ export async function takeLostWritesWarning(name: string): Promise<boolean> {
 
 /** Returns how often each of the library's internal `thresholds` was exceeded since the previous call. */
 export function takeThresholdCounts(): Record<Threshold, number> {
-  const counts = { ...crossings }
-  for (const name of Object.keys(crossings)) crossings[name as Threshold] = 0
+  const counts = { ...thresholdHits }
+  for (const name of Object.keys(thresholdHits)) thresholdHits[name as Threshold] = 0
   return counts
 }

@@ -77,11 +77,11 @@ export class SearchProgram {
   /** Incremented by each shutdown, which cancels any write loops that are waiting for the `drain` event. */
   #stopCount = 0
   /** Incremented by each `disarm` command, which cancels any rate-limited writes (those with a `pace`). */
-  #disarmCount = 0
+  #cancelWritesCount = 0
   #isRunning = false
   readonly #commandsByHandler = new Map<HandlerKind, Command>()
-  readonly #retained: (readonly [value: unknown, id: number])[] = []
-  readonly #tracked: (readonly [end: () => void, id: number])[] = []
+  readonly #retainedValues: (readonly [value: unknown, id: number])[] = []
+  readonly #presenceEntries: (readonly [end: () => void, id: number])[] = []
 
   constructor(setup: ProcessSetup, env: ProcessEnvironment) {
     this.#setup = setup
@@ -130,9 +130,9 @@ export class SearchProgram {
       case 'react':
         return void this.#commandsByHandler.set(order.on, order.command)
       case 'disarm':
-        this.#disarmCount++
+        this.#cancelWritesCount++
         this.#commandsByHandler.clear()
-        this.#calls?.disarm()
+        this.#calls?.stopSlowHandlers()
         return report({ is: 'summed', sum: 0 })
       case 'throw':
         report({ is: 'threw' })
@@ -276,7 +276,8 @@ export class SearchProgram {
   /** Retains a value, to check later that the peer hasn't modified it. Returns the value's ID. */
   #retain(value: unknown): number {
     const id = getValueId(value)
-    if (typeof value === 'object' && this.#retained.length < maxRetainedValues) this.#retained.push([value, id])
+    if (typeof value === 'object' && this.#retainedValues.length < maxRetainedValues)
+      this.#retainedValues.push([value, id])
     return id
   }
 
@@ -286,9 +287,9 @@ export class SearchProgram {
   #repeatWrite(order: RepeatableCommand, write: (key: string) => boolean, first = 0): void {
     const { op, key = '', count = 1, heedsDrain = false, shape = 'number', size = 0, pace } = order
     const { report } = this.#env
-    const [stops, disarms] = [this.#stopCount, this.#disarmCount]
+    const [stops, disarms] = [this.#stopCount, this.#cancelWritesCount]
     const resumeAt = (next: number) => (): void => {
-      const hasEnded = stops !== this.#stopCount || (pace !== undefined && disarms !== this.#disarmCount)
+      const hasEnded = stops !== this.#stopCount || (pace !== undefined && disarms !== this.#cancelWritesCount)
       if (!hasEnded) this.#repeatWrite(order, write, next)
     }
     let isAwaitingDrain = false
@@ -371,14 +372,14 @@ export class SearchProgram {
   #track(name: string): boolean {
     const id = ++this.#lastId
     const meta = createValue(id, { shape: 'record', size: 0 })
-    this.#tracked.push([this.#peer.presence('online').track(name, meta), id])
+    this.#presenceEntries.push([this.#peer.presence('online').track(name, meta), id])
     overwriteBuffers(meta)
     this.#env.report({ is: 'tracked', id })
     return true
   }
 
   #untrack(): boolean {
-    const [end, id] = this.#tracked.shift() ?? []
+    const [end, id] = this.#presenceEntries.shift() ?? []
     end?.()
     if (id !== undefined) this.#env.report({ is: 'untracked', id })
     return true
@@ -392,7 +393,7 @@ export class SearchProgram {
   }
 
   #readView(): PeerSnapshot {
-    return readView(this.#peer, this.#maps, this.#setup.features, this.#retained)
+    return readView(this.#peer, this.#maps, this.#setup.features, this.#retainedValues)
   }
 }
 

@@ -8,7 +8,7 @@ export type PlanRewrite = (plan: Plan) => Plan
  * Keeps a known bug from failing the search. It is either a rewrite that removes the bug's trigger from a plan or, if
  * no plan can avoid the trigger, the name of a rule to skip.
  */
-export type Switch = PlanRewrite | Rule
+export type BugSwitch = PlanRewrite | Rule
 
 export const settle: Step = { op: 'settle' }
 
@@ -56,7 +56,7 @@ export function limits(change: (limits: Limits, plan: Plan) => Partial<Limits>):
 }
 
 /** Allows peers on earlier releases to violate a rule. The other peers in the cluster must still satisfy it. */
-export function excuseInPastReleases(rule: Rule): PlanRewrite {
+export function skipRuleInPastReleases(rule: Rule): PlanRewrite {
   return (plan) => {
     const excusedInReleases = [...(plan.world.excusedInReleases ?? []), rule]
     return { ...plan, world: { ...plan.world, excusedInReleases } }

@@ -6,7 +6,7 @@ import { generatePlan, withSignedLogs } from './generate-plan.js'
 import type { Fact } from './facts.js'
 import type { Plan, Step } from './plan.js'
 import { run } from './run.js'
-import { applySwitches, getSwitchNames } from './switches.js'
+import { applyBugSwitches, getBugSwitchNames } from './switches.js'
 import { plainWorld } from './fixtures/world.js'
 
 const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
@@ -21,7 +21,7 @@ const plan: Plan = {
   ],
 }
 
-const { unchecked } = applySwitches(plan, getSwitchNames(false))
+const { unchecked } = applyBugSwitches(plan, getBugSwitchNames(false))
 
 /** Returns run options that use the current library with a modified `set`. */
 function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, write: () => boolean) => boolean) {

@@ -33,7 +33,7 @@ const secondStopVariants: readonly StopStep['second'][] = [
  *
  * @param mayShorten whether the second call may end the grace period early
  */
-export function varyStop<S extends StopStep>(stop: S, index: number, mayShorten = true): S {
+export function withStopVariation<S extends StopStep>(stop: S, index: number, mayShorten = true): S {
   const drainMS = [undefined, 0, 100][index % 3]
   const second = secondStopVariants[index % secondStopVariants.length]
   const hasSecond = second !== undefined && (mayShorten || (second.grace ?? Infinity) >= stop.grace)

@@ -40,7 +40,7 @@ export class StepGenerator {
    * Which seeds a process gets: a shared hostname, the first three machines, only the first machine, or any one running
    * process.
    */
-  readonly #seeding: 'name' | 'list' | 'first' | 'one'
+  readonly #seedStrategy: 'name' | 'list' | 'first' | 'one'
   readonly #exitKinds: readonly Extract<Step, { op: 'end' }>['how'][]
   readonly #listenerProbability: number
   /** The possible delays between two commands. */
@@ -52,7 +52,7 @@ export class StepGenerator {
     this.#options = options
     this.#random = random
     this.#commands = new CommandGenerator(options.world, options.peers, random.fork('commands'))
-    this.#seeding = this.#oneOf('name', 'list', 'first', 'one')
+    this.#seedStrategy = this.#oneOf('name', 'list', 'first', 'one')
     this.#exitKinds = this.#pickSome(['stop', 'stop', 'drain', 'kill', 'vanish'])
     this.#listenerProbability = this.#oneOf(1, 1, 0.5, 0)
     this.#commandDelaysMs = this.#oneOf([0, 0, 1], [30, 1_500], [0, 0, 0, 1, 30, 1_500])
@@ -63,7 +63,7 @@ export class StepGenerator {
   generate(): Step[] {
     const { size, peers } = this.#options
     this.#startAll()
-    if (size === 'huge') return this.#writeMillions()
+    if (size === 'huge') return this.#writeMillionsOfEntries()
     if (size === 'usual' && randomChance(this.#random, 0.2)) this.#suspendCluster()
     const actions = randomChance(this.#random, 0.1) ? [] : this.#pickSome(this.#availableActions())
     const rounds = 1 + this.#random.below(peers > 5 || size === 'real' ? 3 : 7)
@@ -73,7 +73,7 @@ export class StepGenerator {
       this.#addCommands(this.#oneOf(0, 2, 8))
       // Only simulate the 60 days while no seed is missing. With any timing preset, each peer retries a missing seed
       // every second, which would be five million attempts.
-      if (round <= oldAge && (round === 0 || this.#haveAllSeeds())) agesAt = this.#steps.length
+      if (round <= oldAge && (round === 0 || this.#areAllSeedsRunning())) agesAt = this.#steps.length
       for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#startCount < peers + maxAdditionalStarts; left--) {
         pick(this.#random, actions)?.()
         this.#addCommands(this.#oneOf(0, 1, 4))
@@ -86,7 +86,7 @@ export class StepGenerator {
   }
 
   /** Whether every running process's seeds are also running. */
-  #haveAllSeeds(): boolean {
+  #areAllSeedsRunning(): boolean {
     const starts = this.#steps.filter((step) => step.op === 'start')
     return this.#runningMachines.every((machine) => {
       const seeds = starts.findLast((step) => step.machine === machine)?.seeds ?? []
@@ -109,8 +109,8 @@ export class StepGenerator {
         }),
       () => this.#restartAll(),
       () => this.#restartSeeds(),
-      () => this.#runScriptAlone(),
-      () => this.#fillLimits(),
+      () => this.#runProcessWhileClusterDown(),
+      () => this.#fillStateLimit(),
       () => this.#addSteps({ op: 'stall', machine: this.#pickMachine(), ms: this.#oneOf(10, 50, 100, 1_000, 6_000) }),
     ]
     if (this.#options.size === 'real') return anywhere
@@ -155,7 +155,7 @@ export class StepGenerator {
    * machines are restarted as soon as those have joined.
    */
   #restartSeeds(): void {
-    const count = this.#seeding === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
+    const count = this.#seedStrategy === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
     const seeds = this.#runningMachines.filter((machine) => machine < count)
     const others = this.#runningMachines.filter((machine) => machine >= count)
     if (randomChance(this.#random, 0.7)) this.#addSteps({ op: 'settle' })
@@ -172,7 +172,7 @@ export class StepGenerator {
   }
 
   /** Runs a process that writes and stops while the rest of the cluster is down. */
-  #runScriptAlone(): void {
+  #runProcessWhileClusterDown(): void {
     const [machine, seed] = [this.#machineCount++, this.#runningMachines[0]]
     for (const each of this.#runningMachines) this.#endProcess(each)
     this.#addWait(1)
@@ -186,7 +186,7 @@ export class StepGenerator {
   /** Starts a process while its DNS lookups fail, or while the other peers reject it. */
   #startWithFailingJoin(): void {
     const machine = this.#machineCount++
-    const failsToLookUp = this.#seeding === 'name' && randomChance(this.#random, 0.7)
+    const failsToLookUp = this.#seedStrategy === 'name' && randomChance(this.#random, 0.7)
     this.#addSteps(failsToLookUp ? { op: 'lookups' } : { op: 'reject', machines: [machine] })
     this.#startProcess(machine)
     this.#addWait(this.#oneOf(100, 3_000, 7_000, 7_000))
@@ -280,7 +280,7 @@ export class StepGenerator {
     const step: StartStep = {
       op: 'start',
       machine,
-      seeds: seeds[this.#seeding],
+      seeds: seeds[this.#seedStrategy],
       profile: this.#random.below(world.profiles.length),
       listens: randomChance(this.#random, this.#listenerProbability),
     }
@@ -336,14 +336,14 @@ export class StepGenerator {
     if (command !== undefined) this.#addCommand(machine, command)
   }
 
-  #fillLimits(): void {
+  #fillStateLimit(): void {
     for (const machine of this.#runningMachines.slice(0, this.#oneOf(1, 3))) {
       for (const command of this.#commands.fill()) this.#addCommand(machine, command)
     }
   }
 
   /** Writes millions of entries, and then starts a peer that has to fetch them. */
-  #writeMillions(): Step[] {
+  #writeMillionsOfEntries(): Step[] {
     const writing = { shape: 'number', size: 0, heedsDrain: true } as const
     const [first = 0, second = 0] = this.#runningMachines
     const count = (min: number, max: number): number => min + this.#random.below(max - min)

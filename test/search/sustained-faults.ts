@@ -1,6 +1,6 @@
 import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
 import {
-  agreementMs,
+  convergenceTimeoutMs,
   minMtu,
   timingPresets,
   type Command,
@@ -125,7 +125,7 @@ export class SustainedFaultGenerator {
       if (feature !== undefined)
         this.#addSteps({ op: 'run', machine, command: this.#createWriteCommand(feature, slowness) })
     }
-    this.#addSteps({ op: 'wait', ms: agreementMs * slowness }, { op: 'inspect' })
+    this.#addSteps({ op: 'wait', ms: convergenceTimeoutMs * slowness }, { op: 'inspect' })
   }
 
   /** Generates a batch of writes, which usually almost fills a datagram. */
@@ -136,7 +136,7 @@ export class SustainedFaultGenerator {
       : 2 ** (4 + 12 * this.#random.unit())
     const writing = { shape: 'bytes', size: Math.round(bytes / count), count, heedsDrain: false } as const
     if (feature !== 'events') return { op: 'set', space: feature, key: `lasting ${this.#writeCount++}.`, ...writing }
-    return { op: 'say', ...writing, durationMS: 2 * agreementMs * slowness, newcomers: true, buffer: false }
+    return { op: 'say', ...writing, durationMS: 2 * convergenceTimeoutMs * slowness, newcomers: true, buffer: false }
   }
 
   // ---- Helpers

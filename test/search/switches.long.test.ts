@@ -4,13 +4,13 @@ import t from 'tap'
 import { knownIssues } from './known-issues.js'
 import { readPlan } from './plan-file.js'
 import { run } from './run.js'
-import { applySwitches, getSwitchNames } from './switches.js'
+import { applyBugSwitches, getBugSwitchNames } from './switches.js'
 
 const folder = join(import.meta.dirname, 'kept')
 const kept = readdirSync(folder).map((file) => file.replace(/\.json$/, ''))
 
 async function broken(name: string, switches: readonly string[]): Promise<string[]> {
-  const { plan, unchecked } = applySwitches(await readPlan(join(folder, `${name}.json`)), switches)
+  const { plan, unchecked } = applyBugSwitches(await readPlan(join(folder, `${name}.json`)), switches)
   return (await run(plan, { unchecked })).findings.map(({ rule }) => rule)
 }
 
@@ -23,10 +23,10 @@ t.test('each known issue has a regression plan', async (t) => {
 
 for (const name of kept) {
   t.test(`${name} ${name in knownIssues ? 'still occurs, and its switch avoids it' : 'stays fixed'}`, async (t) => {
-    t.strictSame(await broken(name, getSwitchNames(false)), [])
+    t.strictSame(await broken(name, getBugSwitchNames(false)), [])
     if (!(name in knownIssues)) return
     const { rule } = await readPlan(join(folder, `${name}.json`))
-    const others = getSwitchNames(false).filter((other) => other !== name)
+    const others = getBugSwitchNames(false).filter((other) => other !== name)
     t.ok((await broken(name, others)).includes(rule), 'if it is fixed, move its switch to releasedfaults.ts')
   })
 }

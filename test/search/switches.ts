@@ -2,15 +2,15 @@ import type { Release } from '../../simulation/release.js'
 import type { Rule } from './model/rules.js'
 import { knownIssues } from './known-issues.js'
 import type { Plan } from './plan.js'
-import { discoveryBugs, bugsThroughV11, bugsThroughV15, bugsThroughV12, silentGapBugs } from './fixed-bugs.js'
-import type { Switch } from './rewrite.js'
+import { bugsThroughV18, bugsThroughV11, bugsThroughV15, bugsThroughV12, bugsThroughV17 } from './fixed-bugs.js'
+import type { BugSwitch } from './rewrite.js'
 
 const switches = {
   ...bugsThroughV11,
   ...bugsThroughV12,
   ...bugsThroughV15,
-  ...silentGapBugs,
-  ...discoveryBugs,
+  ...bugsThroughV17,
+  ...bugsThroughV18,
   ...knownIssues,
 }
 
@@ -35,19 +35,19 @@ export function lacksPulls({ defaultConfig }: Release): boolean {
 }
 
 /** Whether a release is 1.7.0 or earlier, and so has the bugs in `silentGapBugs`. */
-export function hasSilentGaps({ Telepathine }: Release): boolean {
+export function hasBugsThroughV17({ Telepathine }: Release): boolean {
   return !('flushShared' in Telepathine.prototype)
 }
 
 /**
  * Whether a release is 1.8.0 or earlier, and so has the bugs in `discoveryBugs`. This can't be detected from its API.
  */
-export function hasDiscoveryBugs({ version = '' }: Release): boolean {
+export function hasBugsThroughV18({ version = '' }: Release): boolean {
   return /^1\.[0-8]\./.test(version)
 }
 
 /** Returns the names of the known bugs that a run must avoid, depending on which earlier releases it includes. */
-export function getSwitchNames(
+export function getBugSwitchNames(
   includeThroughV15: boolean,
   includeThroughV12 = includeThroughV15,
   includeThroughV11 = includeThroughV12,
@@ -58,8 +58,8 @@ export function getSwitchNames(
     ...(includeThroughV11 && bugsThroughV11),
     ...(includeThroughV12 && bugsThroughV12),
     ...(includeThroughV15 && bugsThroughV15),
-    ...(includeSilentGaps && silentGapBugs),
-    ...(includeDiscoveryBugs && discoveryBugs),
+    ...(includeSilentGaps && bugsThroughV17),
+    ...(includeDiscoveryBugs && bugsThroughV18),
     ...knownIssues,
   })
 }
@@ -68,8 +68,8 @@ export function getSwitchNames(
  * Applies the switches for the named bugs. Returns the plan with their triggers removed, and the rules that must be
  * skipped.
  */
-export function applySwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
-  const chosen = names.map((name) => switches[name] as Switch)
+export function applyBugSwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
+  const chosen = names.map((name) => switches[name] as BugSwitch)
   return {
     plan: chosen.reduce((result, each) => (typeof each === 'string' ? result : each(result)), plan),
     unchecked: chosen.filter((each) => typeof each === 'string'),

@@ -6,7 +6,7 @@ import { maxEncodedBytes } from './values.js'
 export const wait = (ms: number): Step => ({ op: 'wait', ms })
 export const withDefaultStateLimit = limits(() => ({ maxStateBytes: defaultLimits.maxStateBytes }))
 export const noStopInHandlers = commands((command) => (command.op === 'stop' ? undefined : command))
-export const settleBeforeSleep = steps((step, round) =>
+export const settleBeforeSuspend = steps((step, round) =>
   step.op === 'suspend' && round.length > 1 ? [settle, step] : step,
 )
 
@@ -14,7 +14,7 @@ export function limitStalls(maxMs: (plan: Plan) => number): PlanRewrite {
   return steps((step, _, plan) => (step.op === 'stall' ? { ...step, ms: Math.min(step.ms, maxMs(plan)) } : step))
 }
 
-export function isBulky(command: Command): boolean {
+export function isLargeWrite(command: Command): boolean {
   return 'count' in command && command.count * (100 + ('shape' in command ? maxEncodedBytes(command) : 0)) > 2_000
 }
 
@@ -22,7 +22,7 @@ export function isStart({ op }: Step): boolean {
   return op === 'start' || op === 'cycle'
 }
 
-export function isEnd({ op }: Step): boolean {
+export function isExit({ op }: Step): boolean {
   return op === 'end' || op === 'cycle'
 }
 
@@ -31,9 +31,9 @@ export function isCrash(step: Step): boolean {
 }
 
 export function isStop(step: Step): boolean {
-  return isEnd(step) && !isCrash(step)
+  return isExit(step) && !isCrash(step)
 }
 
-export function isAbsence(step: Step): boolean {
+export function isPartitionOrLongStall(step: Step): boolean {
   return /partition|reject|link/.test(step.op) || (step.op === 'stall' && step.ms > 1_000)
 }

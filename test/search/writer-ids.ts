@@ -21,8 +21,8 @@ export function isWriterIdEvent(event: { readonly is: string }): event is Writer
 export class WriterIdWatcher {
   readonly #gossip: Gossip
   readonly #report: (event: WriterIdEvent) => void
-  readonly #created = new Set<string>()
-  #held = new Set<string>()
+  readonly #createdIds = new Set<string>()
+  #heldIds = new Set<string>()
 
   constructor(peer: Telepathine, report: (event: WriterIdEvent) => void) {
     this.#gossip = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
@@ -43,16 +43,16 @@ export class WriterIdWatcher {
   /** Call this after each increment of the `total` counter. */
   recordIncrement(amount: number): void {
     const id = this.#gossip.writerIds.getOrAssignId()
-    this.#report({ is: 'id:used', id, amount, isInherited: !this.#created.has(id) })
+    this.#report({ is: 'id:used', id, amount, isInherited: !this.#createdIds.has(id) })
   }
 
   #reportChanges(areNew: boolean): void {
-    const before = this.#held
-    this.#held = new Set(this.#gossip.writerIds.all)
-    for (const id of before) if (!this.#held.has(id)) this.#report({ is: 'id:released', id })
-    for (const id of this.#held) {
+    const before = this.#heldIds
+    this.#heldIds = new Set(this.#gossip.writerIds.all)
+    for (const id of before) if (!this.#heldIds.has(id)) this.#report({ is: 'id:released', id })
+    for (const id of this.#heldIds) {
       if (before.has(id)) continue
-      if (areNew) this.#created.add(id)
+      if (areNew) this.#createdIds.add(id)
       this.#report(areNew ? { is: 'id:created', id } : { is: 'id:received', id, share: this.#shareOf(id) })
     }
   }

@@ -55,7 +55,7 @@ t.test('in a mixed cluster, each peer picks one of the two releases at random wh
 
 t.test('incompatible releases do not form a cluster', (t) => {
   const foreign: Release = { ...present, defaultConfig: { ...defaultConfig, cluster: 'another' } }
-  t.ok(new Cluster({ peers: 6, seed: 1, beside: present }).assemble(() => {}))
-  t.notOk(new Cluster({ peers: 6, seed: 1, beside: foreign }).assemble(() => {}))
+  t.ok(new Cluster({ peers: 6, seed: 1, beside: present }).startAndJoinAll(() => {}))
+  t.notOk(new Cluster({ peers: 6, seed: 1, beside: foreign }).startAndJoinAll(() => {}))
   t.end()
 })

@@ -12,7 +12,7 @@ t.test('rejects a message split into too many empty parts, and accepts the next 
   heads.writeUInt32BE(0x4000_0000)
   heads.writeUInt32BE(0x8000_0000, heads.length - 4)
   t.notOk(inbox.addFrame(1, Buffer.concat([Buffer.alloc(frameHeaderBytes), heads])))
-  t.equal(inbox.received, count)
+  t.equal(inbox.lastReceivedSequence, count)
   t.ok(
     inbox.addFrame(count + 1, Buffer.concat([Buffer.alloc(frameHeaderBytes), ...splitIntoParts(encodeMessage([1]))])),
   )

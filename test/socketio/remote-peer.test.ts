@@ -42,7 +42,7 @@ t.test('holds back message parts under backpressure, and resends them until they
   for (let i = 0; i < 4; i++) peer.add(splitIntoParts(encodeMessage('x'.repeat(40_000).split(' '))))
   peer.flush()
   t.strictSame(sent, [1, 2])
-  t.notOk(peer.isReady, 'volatile messages are left out')
+  t.notOk(peer.canSendImmediately, 'volatile messages are left out')
   peer.handleDrain()
   t.strictSame(sent, [1, 2, 3])
   acknowledge(peer, 2)

@@ -4,12 +4,12 @@ import type { AddressInfo } from 'node:net'
 import { PassThrough } from 'node:stream'
 import t from 'tap'
 import { deferred } from '../../lib/common/async/wait.js'
-import { corkDuring } from '../../lib/store-adapters/cork-response.js'
+import { corkUntilSaved } from '../../lib/store-adapters/cork-response.js'
 
 t.test('a response that ends while its session is being saved arrives intact', async (t) => {
   const save = deferred()
   const server = createServer((_, response) => {
-    void corkDuring(response, save.promise)
+    void corkUntilSaved(response, save.promise)
     for (const part of ['a', 'b', 'c']) response.write(part)
     response.end()
   }).listen(0, '127.0.0.1')
@@ -23,7 +23,7 @@ t.test('a response stays corked until all session saves finish, unless its heade
   for (const headersSent of [false, true]) {
     const response = { writableEnded: false, headersSent, socket: new PassThrough() }
     const second = deferred()
-    const holds = [corkDuring(response, Promise.resolve()), corkDuring(response, second.promise)] as const
+    const holds = [corkUntilSaved(response, Promise.resolve()), corkUntilSaved(response, second.promise)] as const
     await holds[0]
     t.equal(response.socket.writableCorked, headersSent ? 0 : 1)
     second.reject(new Error('own'))
@@ -34,7 +34,7 @@ t.test('a response stays corked until all session saves finish, unless its heade
 
 t.test("saving a session corks only the response's HTTP/2 stream, not the whole connection", async (t) => {
   const response = { writableEnded: false, socket: new PassThrough(), stream: new PassThrough() }
-  const held = corkDuring(response, Promise.resolve())
+  const held = corkUntilSaved(response, Promise.resolve())
   t.same([response.socket.writableCorked, response.stream.writableCorked], [0, 1])
   await held
 })

@@ -18,11 +18,11 @@ const log = createDebug('telepathine:apps')
  * Prefixes of the per-peer keys that advertise versions. A `storedKeyPrefix` key lists the stored versions of an app
  * directory, and a `ranKeyPrefix` key lists the versions of an app that have run.
  */
-export const storedKeyPrefix = 'apps:stored:'
-export const ranKeyPrefix = 'apps:ran:'
+export const storedVersionsKeyPrefix = 'apps:stored:'
+export const runHistoryKeyPrefix = 'apps:ran:'
 
 /** A host on an older release may have a version without advertising it, so after this delay any host may be asked. */
-const askAnyHostAfterMs = 1_000
+const anyHostFallbackDelayMs = 1_000
 /** A download fails if no peer has advertised the version for this long. */
 const missingVersionTimeoutMs = 5_000
 /** Timeout for fetching manifests from other peers. */
@@ -32,7 +32,7 @@ const manifestTimeoutMs = 3_000
  * exhaust the range of version numbers.
  */
 const maxUnsignedVersionGap = 1_000
-const maxTrackedSpareHashes = 10_000
+const maxPrefetchedHashes = 10_000
 
 /** An app's code, ready to be started. */
 export interface AppCode {
@@ -77,7 +77,7 @@ export class VersionCatalog {
    * Manifest hashes of the versions that `downloadSpares` shouldn't request again, because their download has already
    * started or was rejected.
    */
-  readonly #spareHashes = new Set<string>()
+  readonly #prefetchedHashes = new Set<string>()
 
   constructor(deps: VersionCatalogDeps) {
     this.#deps = deps
@@ -87,9 +87,9 @@ export class VersionCatalog {
   publish(): void {
     const { keys, store, commands } = this.#deps
     for (const folder of new Set(store.all.map(({ manifest }) => manifest.app))) {
-      keys.setIfChanged(storedKeyPrefix + folder, store.versions(folder).map(toVersionRef))
+      keys.setIfChanged(storedVersionsKeyPrefix + folder, store.versions(folder).map(toVersionRef))
     }
-    for (const [app, { ran }] of commands.all) if (ran.length > 0) keys.setIfChanged(ranKeyPrefix + app, ran)
+    for (const [app, { ran }] of commands.all) if (ran.length > 0) keys.setIfChanged(runHistoryKeyPrefix + app, ran)
   }
 
   /** Whether this peer stores the version with the given manifest hash. */
@@ -111,9 +111,9 @@ export class VersionCatalog {
   }
 
   /** Returns the versions of an app that have run on any peer, highest first. */
-  ran(app: string): VersionRef[] {
+  getRunHistory(app: string): VersionRef[] {
     const own = this.#deps.commands.all.get(app)?.ran ?? []
-    const all = [...own, ...this.#remoteValues(ranKeyPrefix + app).flatMap(parseVersions)]
+    const all = [...own, ...this.#remoteValues(runHistoryKeyPrefix + app).flatMap(parseVersions)]
     const distinct = new Map(all.map((name) => [`${name.version} ${name.hash}`, name]))
     return [...distinct.values()].sort((a, b) => b.version - a.version)
   }
@@ -124,9 +124,9 @@ export class VersionCatalog {
    *
    * @throws Rejects with `ERR_DENIED`, {@link VersionMissingError}, any error from `findApp`, or the signal's reason.
    */
-  async resolveRequested(app: string, { hash }: Want, isProven: boolean, signal: AbortSignal): Promise<AppCode> {
+  async resolveRequestedCode(app: string, { hash }: Want, isProven: boolean, signal: AbortSignal): Promise<AppCode> {
     if (hash === undefined) return this.#resolveLocalCode(app)
-    const hasRun = isProven || this.ran(app).some((name) => name.hash === hash)
+    const hasRun = isProven || this.getRunHistory(app).some((name) => name.hash === hash)
     const lowest = hasRun ? (this.#deps.commands.all.get(app)?.ran[0]?.version ?? 0) : undefined
     return this.#resolveStoredCode(app, await this.#downloadVersion(app, hash, lowest, signal))
   }
@@ -135,7 +135,7 @@ export class VersionCatalog {
    * Finds the code for a version returned by {@link VersionCatalog.ran}. Rejects with the same errors as
    * {@link VersionCatalog.resolveRequested}.
    */
-  async resolveEarlier(app: string, { hash, version }: VersionRef, signal: AbortSignal): Promise<AppCode> {
+  async resolveEarlierCode(app: string, { hash, version }: VersionRef, signal: AbortSignal): Promise<AppCode> {
     return hash === undefined
       ? this.#resolveLocalCode(app)
       : this.#resolveStoredCode(app, await this.#downloadVersion(app, hash, version, signal))
@@ -145,15 +145,15 @@ export class VersionCatalog {
    * Downloads the requested version and the last version that ran, so that both remain available if the peers that run
    * the app go away.
    */
-  downloadSpares(app: string, want: Want, signal: AbortSignal, onStored: () => void): void {
-    const names = [{ hash: want.hash, version: undefined }, ...this.ran(app).slice(0, 1)]
+  prefetchVersions(app: string, want: Want, signal: AbortSignal, onStored: () => void): void {
+    const names = [{ hash: want.hash, version: undefined }, ...this.getRunHistory(app).slice(0, 1)]
     for (const { hash, version } of names) {
-      if (hash === undefined || this.#spareHashes.has(hash) || this.has(hash)) continue
-      if (this.#spareHashes.size >= maxTrackedSpareHashes) this.#spareHashes.clear()
-      this.#spareHashes.add(hash)
+      if (hash === undefined || this.#prefetchedHashes.has(hash) || this.has(hash)) continue
+      if (this.#prefetchedHashes.size >= maxPrefetchedHashes) this.#prefetchedHashes.clear()
+      this.#prefetchedHashes.add(hash)
       this.#downloadVersion(app, hash, version, signal).then(onStored, (error: unknown) => {
         log('cannot prefetch a spare copy of %s: %s', app, error)
-        if (error instanceof VersionMissingError) this.#spareHashes.delete(hash)
+        if (error instanceof VersionMissingError) this.#prefetchedHashes.delete(hash)
       })
     }
   }
@@ -164,7 +164,11 @@ export class VersionCatalog {
       (each) => each.manifest.sha256 === manifest.sha256,
     )
     if (identical)
-      await this.#deps.distribution.getArchive(manifest, this.#createSourceFinder(manifest.app, identical.hash), signal)
+      await this.#deps.distribution.getArchive(
+        manifest,
+        this.#createDownloadPeerFinder(manifest.app, identical.hash),
+        signal,
+      )
   }
 
   /**
@@ -178,7 +182,7 @@ export class VersionCatalog {
       .map(([, { version = 0 }]) => version)
       .filter((each) => each <= signed + maxUnsignedVersionGap)
     const previous = commands.flatMap(([app, { version = 0 }]) => {
-      const ran = new Set(this.ran(app).map(({ hash }) => hash))
+      const ran = new Set(this.getRunHistory(app).map(({ hash }) => hash))
       const found = manifests.find(({ hash, manifest }) => ran.has(hash) && manifest.version < version)
       return found ? [[app, found.signed] as const] : []
     })
@@ -188,7 +192,7 @@ export class VersionCatalog {
   /** Returns the verified manifests that live peers have for an app directory, highest version first. */
   async #fetchManifests(folder: string): Promise<StoredVersion[]> {
     const { clock, store, distribution } = this.#deps
-    const stored = this.#remoteValues(storedKeyPrefix + folder).flatMap(parseVersions)
+    const stored = this.#remoteValues(storedVersionsKeyPrefix + folder).flatMap(parseVersions)
     const names = [...this.#desiredStatesForDir(folder).map(([, want]) => want), ...stored]
     const hashes = new Set(names.flatMap(({ hash }) => (hash === undefined || this.has(hash) ? [] : [hash])))
     const timeout = new AbortController()
@@ -228,7 +232,7 @@ export class VersionCatalog {
   ): Promise<StoredVersion> {
     const { store, distribution } = this.#deps
     const folder = appDirName(app)
-    const stored = await distribution.get(hash, this.#createSourceFinder(folder, hash), signal, lowest)
+    const stored = await distribution.getVersion(hash, this.#createDownloadPeerFinder(folder, hash), signal, lowest)
     const { app: manifestApp, version } = stored.manifest
     if (manifestApp !== folder) throw deniedError(`the manifest must be for app ${folder}, got ${manifestApp}`)
     const limit = lowest ?? store.versions(folder)[0]?.manifest.version ?? 0
@@ -245,7 +249,7 @@ export class VersionCatalog {
    * Returns a function that lists the peers to download a version from. That function throws
    * {@link VersionMissingError} once no peer has advertised the version for `missingVersionTimeoutMs`.
    */
-  #createSourceFinder(folder: string, hash: string): () => readonly string[] {
+  #createDownloadPeerFinder(folder: string, hash: string): () => readonly string[] {
     const { clock, distribution } = this.#deps
     let seenAt = clock.now()
     let rotation = 0
@@ -254,7 +258,7 @@ export class VersionCatalog {
       if (holders.length > 0) seenAt = clock.now()
       const waitedMs = clock.now() - seenAt
       if (waitedMs > missingVersionTimeoutMs) throw new VersionMissingError()
-      if (waitedMs < askAnyHostAfterMs) return holders
+      if (waitedMs < anyHostFallbackDelayMs) return holders
       rotation++
       return distribution.hosts().filter((_, index) => (index + rotation) % 8 === 0)
     }
@@ -264,7 +268,8 @@ export class VersionCatalog {
     const { peer } = this.#deps
     const apps = this.#desiredStatesForDir(folder).map(([app]) => app)
     return peer.livePeers().filter((other) => {
-      if (parseVersions(peer.getRemote(other, storedKeyPrefix + folder)).some((name) => name.hash === hash)) return true
+      if (parseVersions(peer.getRemote(other, storedVersionsKeyPrefix + folder)).some((name) => name.hash === hash))
+        return true
       return apps.some((app) => parseStatus(peer.getRemote(other, statusKeyPrefix + app))?.holds === hash)
     })
   }

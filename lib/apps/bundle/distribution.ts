@@ -12,7 +12,7 @@ import type { StoredVersion, ArchiveReceiver, VersionStore } from './version-sto
 const log = createDebug('telepathine:apps')
 
 /** The service through which app hosts download from each other. Every app host serves it. */
-export const distributionService = 'telepathine.apps'
+export const distributionServiceName = 'telepathine.apps'
 
 /**
  * The size of each chunk of an archive transfer. Chunks are large because each one must arrive before the next is sent,
@@ -24,7 +24,7 @@ const chunkBytes = 2 << 20
  * the same number, so n peers have the archive after log₃ n rounds. The sender enforces the limit, because receivers on
  * a busy machine would otherwise keep downloading from the original peer.
  */
-const maxCopiesPerRound = 2
+const maxUploadsPerCooldown = 2
 /**
  * Minimum time for which a peer stops uploading an archive after sending `maxCopiesPerRound` copies. The actual
  * cooldown is twice the duration of the last transfer, if that is longer. It gives the receivers time to unpack and
@@ -40,7 +40,7 @@ type DownloadRequest =
   | { readonly what: 'archive'; readonly sha256: string; readonly from: number }
 
 /** Counts the copies of one archive that have been sent since the last cooldown. */
-interface UploadRound {
+interface UploadCounter {
   active: number
   sent: number
   cooldownUntil: number
@@ -58,7 +58,7 @@ export class AppDistributor {
   readonly #clock: Clock
   readonly #random = systemRandom()
   /** The upload counts for each archive, keyed by archive hash. Bounded by the number of signed versions. */
-  readonly #uploadRounds = new Map<string, UploadRound>()
+  readonly #uploadCounters = new Map<string, UploadCounter>()
   readonly #cooldownMs: number
   #withdrawService: Withdraw | undefined
   #sentBytes = 0
@@ -74,7 +74,7 @@ export class AppDistributor {
   open(): void {
     const limits = { concurrency: 64, queue: 256 }
     this.#withdrawService ??= this.#work.serve(
-      distributionService,
+      distributionServiceName,
       (request: DownloadRequest) => this.#handleRequest(request),
       limits,
     )
@@ -87,7 +87,7 @@ export class AppDistributor {
 
   /** Returns the names of all peers that host apps, including this one. */
   hosts(): string[] {
-    return this.#work.workers(distributionService).map(({ peer }) => peer)
+    return this.#work.workers(distributionServiceName).map(({ peer }) => peer)
   }
 
   /**
@@ -98,7 +98,7 @@ export class AppDistributor {
    * @param lowest the lowest acceptable version number, which defaults to the highest stored version
    * @throws Rejects with `ERR_DENIED` if the version isn't accepted, or with the signal's reason.
    */
-  async get(
+  async getVersion(
     hash: string,
     holders: () => readonly string[],
     signal: AbortSignal,
@@ -117,11 +117,11 @@ export class AppDistributor {
   async getArchive(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
     if (await this.#store.has(manifest.sha256)) return
     try {
-      await this.#downloadFromMany(manifest, holders, signal)
+      await this.#downloadFromManyPeers(manifest, holders, signal)
     } catch (error) {
       if (!isDenied(error)) throw error
       log('download from several peers failed verification: %s', error.message)
-      await this.#downloadFromOne(manifest, holders, error, signal)
+      await this.#downloadFromOnePeer(manifest, holders, error, signal)
     }
   }
 
@@ -145,7 +145,7 @@ export class AppDistributor {
 
   async #request<T>(peer: string, request: DownloadRequest, signal: AbortSignal): Promise<T | undefined> {
     try {
-      return await this.#work.request<T>(distributionService, request, {
+      return await this.#work.request<T>(distributionServiceName, request, {
         target: peer,
         signal,
         timeout: chunkTimeoutMs,
@@ -158,7 +158,11 @@ export class AppDistributor {
   }
 
   /** Downloads an archive from any peers that have it. Each peer resumes where the previous one left off. */
-  async #downloadFromMany(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
+  async #downloadFromManyPeers(
+    manifest: Manifest,
+    holders: () => readonly string[],
+    signal: AbortSignal,
+  ): Promise<void> {
     await using receiver = await this.#store.receive(manifest)
     while (receiver.bytes < manifest.bytes) {
       const before = receiver.bytes
@@ -174,7 +178,7 @@ export class AppDistributor {
    * Downloads the entire archive from a single peer, and tries the next peer if that fails. This is the fallback when
    * an archive assembled from several peers fails its checksum, because it identifies the peer that sends bad data.
    */
-  async #downloadFromOne(
+  async #downloadFromOnePeer(
     manifest: Manifest,
     holders: () => readonly string[],
     reason: TelepathineError,
@@ -216,7 +220,7 @@ export class AppDistributor {
     try {
       const either = AbortSignal.any([signal, stalled.signal])
       const options = { target: peer, signal: either }
-      for await (const chunk of this.#work.stream<Uint8Array>(distributionService, request, options)) {
+      for await (const chunk of this.#work.stream<Uint8Array>(distributionServiceName, request, options)) {
         if (!(chunk instanceof Uint8Array)) throw new Error('a chunk must be bytes')
         await to.write(chunk)
         cancel()
@@ -248,14 +252,14 @@ export class AppDistributor {
   }
 
   async *#streamArchive({ sha256, bytes }: Manifest, from: number): AsyncGenerator<Uint8Array> {
-    const round = this.#uploadRounds.get(sha256) ?? { active: 0, sent: 0, cooldownUntil: 0 }
-    this.#uploadRounds.set(sha256, round)
+    const uploads = this.#uploadCounters.get(sha256) ?? { active: 0, sent: 0, cooldownUntil: 0 }
+    this.#uploadCounters.set(sha256, uploads)
     const startedAt = this.#clock.now()
-    if (round.active === 0 && startedAt >= round.cooldownUntil) round.sent = 0
-    if (round.sent >= maxCopiesPerRound) throw new SourceBusyError('other peers also have the archive')
-    round.active++
-    round.sent++
-    log('sending %s from byte %d: copy %d, %d at a time', sha256, from, round.sent, round.active)
+    if (uploads.active === 0 && startedAt >= uploads.cooldownUntil) uploads.sent = 0
+    if (uploads.sent >= maxUploadsPerCooldown) throw new SourceBusyError('other peers also have the archive')
+    uploads.active++
+    uploads.sent++
+    log('sending %s from byte %d: copy %d, %d at a time', sha256, from, uploads.sent, uploads.active)
     let isComplete = false
     try {
       const file = await open(this.#store.archivePath(sha256), 'r')
@@ -270,11 +274,11 @@ export class AppDistributor {
       }
       isComplete = true
     } finally {
-      round.active--
+      uploads.active--
       // An interrupted transfer isn't counted, because its receiver will retry.
-      if (!isComplete) round.sent--
+      if (!isComplete) uploads.sent--
       const now = this.#clock.now()
-      round.cooldownUntil = now + Math.max(this.#cooldownMs, 2 * (now - startedAt))
+      uploads.cooldownUntil = now + Math.max(this.#cooldownMs, 2 * (now - startedAt))
     }
   }
 

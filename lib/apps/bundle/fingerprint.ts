@@ -4,7 +4,7 @@ import { dirname, join, sep } from 'node:path'
 import { archiveLimits } from './manifest.js'
 
 /** Matches files and directories that can change without affecting the app. */
-const ignoredNames = /^\.(git|telepathine)$|\.log$/
+const ignoredNamePattern = /^\.(git|telepathine)$|\.log$/
 
 /**
  * Whether any of `files` outside `dir` may have changed since `time` (Unix ms). Only files in packages can be checked,
@@ -30,7 +30,7 @@ export async function fingerprint(dir: string): Promise<string> {
   const dirs = [dir]
   let count = 0
   for (const next of dirs) {
-    const names = (await readdir(next).catch(() => [])).filter((name) => !ignoredNames.test(name)).sort()
+    const names = (await readdir(next).catch(() => [])).filter((name) => !ignoredNamePattern.test(name)).sort()
     count += names.length
     if (count > archiveLimits.files) return randomUUID()
     const paths = names.map((name) => join(next, name))

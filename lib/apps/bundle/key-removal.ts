@@ -17,11 +17,11 @@ export interface KeyRemovalResult {
 /** The size of a tar header, in bytes. File contents are padded to a multiple of it. */
 const tarBlockSize = 512
 /** A hash of the archive hash and private key that were last passed to `markKeyFree`. */
-let lastKeyFreeHash: string | undefined
+let lastCleanArchiveId: string | undefined
 
 /** Records that an archive was packed with the key excluded, so that `removeKey` doesn't need to scan it. */
 export function markKeyFree(sha256: string, privateKey: string): void {
-  lastKeyFreeHash = sha256Hex(sha256 + privateKey)
+  lastCleanArchiveId = sha256Hex(sha256 + privateKey)
 }
 
 /**
@@ -32,7 +32,7 @@ export function removeKey(
   { archive, sha256 }: { readonly archive: string; readonly sha256: string },
   privateKey: string,
 ): KeyRemovalResult | undefined {
-  if (lastKeyFreeHash === sha256Hex(sha256 + privateKey) || !existsSync(archive)) return undefined
+  if (lastCleanArchiveId === sha256Hex(sha256 + privateKey) || !existsSync(archive)) return undefined
   const before = readFileSync(archive)
   // Peers reject anything that isn't gzip, so other formats don't need to be scanned.
   if (before[0] !== 0x1f || before[1] !== 0x8b) return undefined

@@ -57,7 +57,7 @@ export async function packApp(
     const settings = { portable: true, noMtime: true, strict: true, noDirRecurse: true, preservePaths: true }
     const { Pack } = await import('tar')
     const tar = new Pack({ cwd: copy, ...settings })
-    for (const path of [...withPlainNameFirst(files), ...emptyDirs]) tar.add(path)
+    for (const path of [...moveAsciiNameToFront(files), ...emptyDirs]) tar.add(path)
     tar.end()
     await pipeline(tar, unpacked, createGzip({ level: 6 }), packed, createWriteStream(archive), {
       ...(signal && { signal }),
@@ -85,7 +85,7 @@ export async function packApp(
  * peers check that first character to recognize the format. Such a file always exists, because the app's entry point is
  * named after the app.
  */
-function withPlainNameFirst(files: readonly string[]): readonly string[] {
+function moveAsciiNameToFront(files: readonly string[]): readonly string[] {
   const first = files.find((path) => /^[\w@.-][ -~]{0,98}$/.test(path))
   return first === undefined ? files : [first, ...files.filter((path) => path !== first)]
 }

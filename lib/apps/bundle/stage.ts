@@ -6,7 +6,7 @@ import { archiveLimits } from './manifest.js'
 import { type KeyScanner, excludedNamePattern } from './secrets.js'
 
 /** Matches the internal files and directories that package managers and build tools keep in `node_modules`. */
-const toolStatePattern = /^\.(pnpm.*|store|cache|vite.*|ignored|package-lock\.json|modules\.yaml|yarn-.*)$/
+const toolingFilePattern = /^\.(pnpm.*|store|cache|vite.*|ignored|package-lock\.json|modules\.yaml|yarn-.*)$/
 
 /** Describes the staged copy of an app. */
 export interface StagedApp {
@@ -45,12 +45,12 @@ class AppCopier {
   readonly leftOut: string[] = []
   readonly emptyDirs: string[] = []
   bytes = 0
-  readonly #hasKey: KeyScanner | undefined
+  readonly #containsSigningKey: KeyScanner | undefined
   readonly #targetDir: string
   readonly #signal: AbortSignal | undefined
 
   constructor(to: string, signal: AbortSignal | undefined, hasKey: KeyScanner | undefined) {
-    this.#hasKey = hasKey
+    this.#containsSigningKey = hasKey
     this.#targetDir = to
     this.#signal = signal
   }
@@ -60,7 +60,7 @@ class AppCopier {
     await this.#copyDir(from, path, [from], { isPackage: true })
     const needed = await findDependencies(from)
     if (path === '') await hoistDependencies(needed, from)
-    await this.#copyLooseModules(join(from, 'node_modules'), posix.join(path, 'node_modules'))
+    await this.#copySingleFileModules(join(from, 'node_modules'), posix.join(path, 'node_modules'))
     const here = new Map(found)
     const missing = [...needed].filter(([name, real]) => found.get(name) !== real)
     for (const [name, real] of missing) here.set(name, real)
@@ -68,12 +68,12 @@ class AppCopier {
   }
 
   /** Copies the files located directly in `node_modules`, because they can be imported like packages. */
-  async #copyLooseModules(modules: string, path: string): Promise<void> {
+  async #copySingleFileModules(modules: string, path: string): Promise<void> {
     for (const name of await readdir(modules).catch(() => [])) {
       const stats = await stat(join(modules, name)).catch(() => undefined)
       // Exclude .bin, because its symlinks would become copies whose relative imports fail.
       if (name === '.bin' || excludedNamePattern.test(name) || !stats) this.leftOut.push(`${path}/${name}`)
-      else if (stats.isFile() && !toolStatePattern.test(name))
+      else if (stats.isFile() && !toolingFilePattern.test(name))
         await this.#copyFile(join(modules, name), `${path}/${name}`, stats.size)
     }
   }
@@ -121,8 +121,8 @@ class AppCopier {
     this.#signal?.throwIfAborted()
     const issue = pathError(path) ?? archivePathError(path)
     if (issue !== undefined) throw new TelepathineError('ERR_VALUE', `${path} ${issue}: it cannot be packed`)
-    const isSearched = this.#hasKey !== undefined && size < archiveLimits.unpackedBytes
-    if (isSearched && this.#hasKey(await readFile(real))) return void this.leftOut.push(path)
+    const isSearched = this.#containsSigningKey !== undefined && size < archiveLimits.unpackedBytes
+    if (isSearched && this.#containsSigningKey(await readFile(real))) return void this.leftOut.push(path)
     this.bytes += size
     this.files.push(path)
     if (this.bytes > archiveLimits.unpackedBytes || this.files.length > archiveLimits.files) {
@@ -155,7 +155,7 @@ async function findDependencies(dir: string): Promise<Map<string, string>> {
   const siblings = isStored ? await listPackages(parent) : new Map<string, string>()
   for (const [name, real] of siblings) if (real !== dir && !own.has(name)) own.set(name, real)
   for (const name of await readDeclaredDependencies(dir)) {
-    const real = own.has(name) ? undefined : await findInAncestors(dir, name)
+    const real = own.has(name) ? undefined : await findPackageInAncestors(dir, name)
     if (real !== undefined && real !== dir) own.set(name, real)
   }
   return own
@@ -187,17 +187,17 @@ async function readDeclaredDependencies(dir: string): Promise<string[]> {
 }
 
 /** Returns a package's real path by searching the `node_modules` of each ancestor of `dir`, as Node.js does. */
-async function findInAncestors(dir: string, name: string): Promise<string | undefined> {
+async function findPackageInAncestors(dir: string, name: string): Promise<string | undefined> {
   const above = dirname(dir)
   if (above === dir) return undefined
   const real = await realpath(join(above, 'node_modules', name)).catch(() => undefined)
-  return real !== undefined && (await stat(real)).isDirectory() ? real : findInAncestors(above, name)
+  return real !== undefined && (await stat(real)).isDirectory() ? real : findPackageInAncestors(above, name)
 }
 
 async function listPackages(modules: string): Promise<Map<string, string>> {
   const packages = new Map<string, string>()
   for (const name of await readdir(modules).catch(() => [])) {
-    if (name === '.bin' || toolStatePattern.test(name) || excludedNamePattern.test(name)) continue
+    if (name === '.bin' || toolingFilePattern.test(name) || excludedNamePattern.test(name)) continue
     const inner = name.startsWith('@') ? await readdir(join(modules, name)) : undefined
     for (const each of inner?.map((last) => `${name}/${last}`) ?? [name]) {
       const real = await realpath(join(modules, each)).catch(() => undefined)

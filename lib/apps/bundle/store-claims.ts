@@ -17,7 +17,7 @@ const log = createDebug('telepathine:apps')
  */
 export const claimsDirName = '.claims'
 /** Unless there is other evidence that a host is alive, it is considered dead once its files are this old. */
-const abandonedAfterMs = 24 * 3_600_000
+const deadHostTimeoutMs = 24 * 3_600_000
 const renewalIntervalMs = 600_000
 /** Longer socket paths are silently truncated. */
 const maxSocketPathBytes = 100
@@ -87,13 +87,13 @@ export class StoreClaims {
   }
 
   /** Deletes the files that dead hosts left behind. Resolves to the hashes of the archives that other hosts claim. */
-  async sweep(): Promise<Set<string>> {
+  async cleanUpDeadHosts(): Promise<Set<string>> {
     // List the claims before the hosts. A host creates its directory before its claims, so with this order, a new
     // host's claim can't be mistaken for a dead host's.
     const claims = await listDir(this.#claimsPath)
     const live = new Set<string>()
     for (const id of await listDir(join(this.#storeDir, 'hosts'))) {
-      if (id === this.#id || (await mayBeAlive(this.#hostDir(id)))) live.add(id)
+      if (id === this.#id || (await mayHostBeAlive(this.#hostDir(id)))) live.add(id)
       else await remove(this.#hostDir(id))
     }
     const claimed = new Set<string>()
@@ -109,11 +109,11 @@ export class StoreClaims {
    * Deletes stale temporary files left by releases up to 1.4.0. Resolves to whether a host on one of those releases may
    * currently be storing an archive.
    */
-  async sweepIncoming(): Promise<boolean> {
+  async cleanUpLegacyTempFiles(): Promise<boolean> {
     const incoming = join(this.#storeDir, 'incoming')
     let isInUse = false
     for (const name of await listDir(incoming)) {
-      if (await isRecent(join(incoming, name))) isInUse = true
+      if (await isRecentlyModified(join(incoming, name))) isInUse = true
       else await remove(join(incoming, name))
     }
     return isInUse
@@ -203,9 +203,9 @@ function removeOwnHostDirs(): void {
  * A host on release 1.5.0 listens on a socket instead of updating its directory's mtime. A refused connection doesn't
  * prove that the host is dead, because a socket created under another kernel also refuses connections.
  */
-async function mayBeAlive(dir: string): Promise<boolean> {
+async function mayHostBeAlive(dir: string): Promise<boolean> {
   // Check this first, because deleting a socket updates the directory's mtime.
-  const wasRecent = await isRecent(dir)
+  const wasRecent = await isRecentlyModified(dir)
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     if (!entry.isSocket()) continue
     try {
@@ -230,9 +230,9 @@ async function probeSocket(dir: string, name: string): Promise<void> {
   }
 }
 
-async function isRecent(path: string): Promise<boolean> {
+async function isRecentlyModified(path: string): Promise<boolean> {
   const stats = await stat(path).catch(() => undefined)
-  return stats !== undefined && Date.now() - stats.mtimeMs < abandonedAfterMs
+  return stats !== undefined && Date.now() - stats.mtimeMs < deadHostTimeoutMs
 }
 
 function listDir(dir: string): Promise<string[]> {

@@ -42,7 +42,7 @@ class TarExtractor extends Writable {
   #currentEntry: ReadEntry | undefined
   #failure: Error | undefined
   #bytes = 0
-  #files = 0
+  #fileCount = 0
 
   constructor(dir: string, manifest: Manifest, parser: Parser) {
     super()
@@ -58,7 +58,7 @@ class TarExtractor extends Writable {
     await this.#pendingWrites
     if (this.#failure) throw this.#failure
     const { files, unpackedBytes } = this.#manifest
-    if (this.#files !== files) throw new Error(`it must contain ${files} files, got ${this.#files}`)
+    if (this.#fileCount !== files) throw new Error(`it must contain ${files} files, got ${this.#fileCount}`)
     if (this.#bytes !== unpackedBytes) throw new Error(`it must have ${unpackedBytes} bytes, got ${this.#bytes}`)
   }
 
@@ -109,7 +109,7 @@ class TarExtractor extends Writable {
     if (entry.type !== 'File' && entry.type !== 'Directory') return `must be a file or a directory, got a ${entry.type}`
     const issue = pathError(entry.type === 'Directory' ? entry.path.replace(/\/$/, '') : entry.path)
     if (issue !== undefined || entry.type === 'Directory') return issue
-    if (++this.#files > this.#manifest.files)
+    if (++this.#fileCount > this.#manifest.files)
       return `exceeds the ${this.#manifest.files} files declared in the manifest`
     return undefined
   }

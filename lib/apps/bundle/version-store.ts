@@ -30,11 +30,11 @@ export interface StoredVersion {
 const retainedVersionCount = 2
 
 /** The information that a store needs from its app host. */
-export interface VersionStoreOwner {
+export interface VersionStoreDeps {
   /** Whether an app from this archive is running. */
-  runs(sha256: string): boolean
+  isArchiveInUse(sha256: string): boolean
   /** Whether the version with this manifest hash must be retained. */
-  needs(hash: string): boolean
+  isVersionNeeded(hash: string): boolean
   /** Returns the current Unix time, in milliseconds. */
   now(): number
 }
@@ -56,21 +56,21 @@ export class VersionStore {
   readonly #pendingUnpacks = new Map<string, Promise<string>>()
   /** Hashes of archives whose versions have been removed, but that may still be running. */
   readonly #obsoleteArchives = new Set<string>()
-  readonly #owner: VersionStoreOwner
+  readonly #deps: VersionStoreDeps
   readonly #claims: StoreClaims
   #openPromise: Promise<void> | undefined
-  #lastSave: Promise<void> = Promise.resolve()
+  #saveQueue: Promise<void> = Promise.resolve()
 
   constructor(
     dir: string,
     verifier: ManifestVerifier,
-    runs: VersionStoreOwner['runs'],
-    owner: Partial<VersionStoreOwner> = {},
+    isArchiveInUse: VersionStoreDeps['isArchiveInUse'],
+    deps: Partial<VersionStoreDeps> = {},
   ) {
     this.#dir = dir
     this.#verifier = verifier
     this.#claims = new StoreClaims(dir)
-    this.#owner = { runs, needs: () => false, now: () => systemClock.wall(), ...owner }
+    this.#deps = { isArchiveInUse, isVersionNeeded: () => false, now: () => systemClock.wall(), ...deps }
   }
 
   /**
@@ -109,7 +109,7 @@ export class VersionStore {
    * @throws TelepathineError `ERR_DENIED`
    */
   verify(signed: unknown, lowest?: number): StoredVersion {
-    const manifest = this.#verifier.check(signed, this.#owner.now())
+    const manifest = this.#verifier.check(signed, this.#deps.now())
     const version = toStoredVersion(manifest, signed as SignedManifest)
     this.#checkVersion(version, lowest)
     return version
@@ -147,8 +147,8 @@ export class VersionStore {
    * @throws TelepathineError `ERR_DENIED` if a later version was stored in the meantime
    */
   save(version: StoredVersion, lowest?: number): Promise<void> {
-    const saving = this.#lastSave.then(() => this.#save(version, lowest))
-    this.#lastSave = saving.catch(() => undefined)
+    const saving = this.#saveQueue.then(() => this.#save(version, lowest))
+    this.#saveQueue = saving.catch(() => undefined)
     return saving
   }
 
@@ -173,7 +173,7 @@ export class VersionStore {
     await writeFileAtomically(join(dir, `${version}.json`), text, { isShared: true })
     this.#addVersion(added)
     const older = this.versions(app).slice(retainedVersionCount)
-    const removed = older.filter((each) => each !== added && !this.#owner.needs(each.hash))
+    const removed = older.filter((each) => each !== added && !this.#deps.isVersionNeeded(each.hash))
     this.#versions.set(
       app,
       this.versions(app).filter((each) => !removed.includes(each)),
@@ -204,10 +204,10 @@ export class VersionStore {
   async #removeObsoleteArchives(): Promise<void> {
     for (const sha256 of this.#obsoleteArchives) {
       if (this.#isReferenced(sha256)) this.#obsoleteArchives.delete(sha256)
-      else if (!this.#owner.runs(sha256) && !this.#pendingUnpacks.has(sha256)) {
+      else if (!this.#deps.isArchiveInUse(sha256) && !this.#pendingUnpacks.has(sha256)) {
         this.#obsoleteArchives.delete(sha256)
         await this.#claims.release(sha256)
-        if ((await this.#claims.sweep()).has(sha256)) continue
+        if ((await this.#claims.cleanUpDeadHosts()).has(sha256)) continue
         await rm(this.archivePath(sha256), { force: true })
         await rm(this.#unpackedPath(sha256), { recursive: true, force: true })
       }
@@ -252,8 +252,8 @@ export class VersionStore {
       readdir(join(this.#dir, 'archives')),
       readdir(join(this.#dir, 'trees')),
     ])
-    const isEarlierHostStoring = await this.#claims.sweepIncoming()
-    const referenced = await this.#claims.sweep()
+    const isEarlierHostStoring = await this.#claims.cleanUpLegacyTempFiles()
+    const referenced = await this.#claims.cleanUpDeadHosts()
     const manifests = join(this.#dir, 'manifests')
     for (const app of await readdir(manifests, { withFileTypes: true })) {
       if (!app.isDirectory() || app.name === claimsDirName) continue

@@ -16,7 +16,7 @@ interface CrashHistory {
 }
 
 /** Provides app processes to a {@link CrashRecovery}. */
-export interface CrashRecoveryOwner {
+export interface CrashRecoveryDeps {
   /**
    * Returns the runner that all tasks share.
    *
@@ -36,17 +36,17 @@ export interface CrashRecoveryOwner {
  * is also isolated, so that it doesn't interrupt other tasks again.
  */
 export class CrashRecovery {
-  readonly #owner: CrashRecoveryOwner
+  readonly #deps: CrashRecoveryDeps
   /** The crash history of each job, keyed by job token. */
   readonly #crashHistories = new Map<string, CrashHistory>()
   /** Resolves when the last job queued to run in isolation has finished. */
   #isolationQueue: Promise<unknown> = Promise.resolve()
-  #waitingCount = 0
+  #isolationQueueLength = 0
   /** The runner for the job that is currently running in isolation. */
   #isolatedRunner: AppRunner | undefined
 
-  constructor(owner: CrashRecoveryOwner) {
-    this.#owner = owner
+  constructor(deps: CrashRecoveryDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -62,8 +62,8 @@ export class CrashRecovery {
       try {
         const value = needsIsolation
           ? await this.#runIsolated(token, input, options)
-          : await this.#owner.sharedRunner().run(input, options)
-        if (value !== noLongerSuspected) {
+          : await this.#deps.sharedRunner().run(input, options)
+        if (value !== isolationNotNeeded) {
           this.#crashHistories.delete(token)
           return value
         }
@@ -81,28 +81,28 @@ export class CrashRecovery {
   #needsIsolation(token: string): boolean {
     const history = this.#crashHistories.get(token)
     // With a concurrency of 1, every job is already isolated.
-    if (this.#owner.sharedRunner().spec.config.concurrency === 1) return false
+    if (this.#deps.sharedRunner().spec.config.concurrency === 1) return false
     return history !== undefined && (history.isCause || history.crashes > 1 || !history.crash.isCauseKnown)
   }
 
   async #runIsolated(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
     // Limit the jobs known to have caused a crash to half of the app's concurrency. Jobs that are only suspected are
     // few, so they need no limit.
-    const limit = Math.floor(this.#owner.sharedRunner().spec.config.concurrency / 2)
-    if (this.#crashHistories.get(token)?.isCause === true && this.#waitingCount >= limit) throw busyError()
-    this.#waitingCount++
+    const limit = Math.floor(this.#deps.sharedRunner().spec.config.concurrency / 2)
+    if (this.#crashHistories.get(token)?.isCause === true && this.#isolationQueueLength >= limit) throw busyError()
+    this.#isolationQueueLength++
     const result = this.#isolationQueue.then(async () => {
       // Another job may have been identified as the cause in the meantime.
-      if (!this.#needsIsolation(token)) return noLongerSuspected
-      if (this.#owner.sharedRunner().state === 'stopped') throw stoppedError()
+      if (!this.#needsIsolation(token)) return isolationNotNeeded
+      if (this.#deps.sharedRunner().state === 'stopped') throw stoppedError()
       if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was returned to the queue')
-      return this.#runInNewProcess(this.#owner.createRunner(), input, options)
+      return this.#runInNewProcess(this.#deps.createRunner(), input, options)
     })
     this.#isolationQueue = result.catch(() => undefined)
     try {
       return await result
     } finally {
-      this.#waitingCount--
+      this.#isolationQueueLength--
     }
   }
 
@@ -115,7 +115,7 @@ export class CrashRecovery {
       )
       // If the new process failed to start, use the shared one. An app that listens on a port or locks a file can't run
       // twice on one machine.
-      return await (isUp ? runner : this.#owner.sharedRunner()).run(input, options)
+      return await (isUp ? runner : this.#deps.sharedRunner()).run(input, options)
     } finally {
       this.#isolatedRunner = undefined
       await runner.stop()
@@ -154,7 +154,7 @@ export class CrashRecovery {
 }
 
 /** Returned instead of a response if a job no longer needs to run in isolation. */
-const noLongerSuspected = Symbol('cleared')
+const isolationNotNeeded = Symbol('cleared')
 
 function stoppedError(): TelepathineError {
   return new TelepathineError('ERR_DRAINING', 'the app is stopped on this peer')

@@ -1,6 +1,6 @@
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
-import { reportToAll } from '../../common/warnings.js'
+import { reportToAllPeers } from '../../common/warnings.js'
 import type { TelepathineError } from '../../common/errors.js'
 import type { Telepathine } from '../../telepathine.js'
 
@@ -55,7 +55,7 @@ export class AppEventPublisher {
       this.#droppedEvents.delete(app)
       const loss = `${count} ${count === 1 ? 'message' : 'messages'} without a task could not be sent: ${error.message}`
       const remedy = 'send fewer or smaller messages'
-      reportToAll({
+      reportToAllPeers({
         code: error.code,
         subject: app,
         cause: `${app}: ${loss}`,

@@ -6,7 +6,7 @@ const maxLinesPerSecond = 100
 /** Maximum length of a line in bytes, excluding the line ending. */
 const maxLineBytes = 64 * 1_024
 const truncatedSuffix = `… [truncated at ${maxLineBytes / 1_024} KiB]`
-const droppedNotice = `… further lines are dropped: the limit is ${maxLinesPerSecond} a second`
+const droppedLinesMessage = `… further lines are dropped: the limit is ${maxLinesPerSecond} a second`
 const lineFeed = 0x0a
 const carriageReturn = 0x0d
 
@@ -38,7 +38,7 @@ export class OutputLineReader {
       const bytes = length
       length = 0
       if (this.#rateLimit.tryAcquire(this.#now())) this.#onLine(decodeLine(head, bytes))
-      else if (this.#rateLimit.count === maxLinesPerSecond + 1) this.#onLine(droppedNotice)
+      else if (this.#rateLimit.count === maxLinesPerSecond + 1) this.#onLine(droppedLinesMessage)
     }
     stream.on('data', (chunk: Buffer) => {
       let from = 0

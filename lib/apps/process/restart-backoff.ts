@@ -8,7 +8,7 @@ const healthyUptimeMs = 60_000
 
 /** Calculates the delay before a crashed app is restarted. */
 export class RestartBackoff {
-  #crashes = 0
+  #consecutiveCrashes = 0
 
   /**
    * Records a crash and returns the restart delay, in milliseconds.
@@ -17,7 +17,7 @@ export class RestartBackoff {
    * @param hasCompletedTask whether the app completed a task in that time, which makes a quick restart worthwhile
    */
   recordCrash(uptimeMs: number, hasCompletedTask = false): number {
-    this.#crashes = hasCompletedTask || uptimeMs >= healthyUptimeMs ? 1 : this.#crashes + 1
-    return Math.min(maxRestartDelayMs, minRestartDelayMs * 2 ** (this.#crashes - 1))
+    this.#consecutiveCrashes = hasCompletedTask || uptimeMs >= healthyUptimeMs ? 1 : this.#consecutiveCrashes + 1
+    return Math.min(maxRestartDelayMs, minRestartDelayMs * 2 ** (this.#consecutiveCrashes - 1))
   }
 }

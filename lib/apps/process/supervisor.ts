@@ -3,12 +3,12 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
-import { durableLaterTag, startingTag } from '../../work/routing/adverts.js'
+import { durableAfterStartTag, startingTag } from '../../work/routing/adverts.js'
 import { type AppCode, type VersionCatalog, VersionMissingError } from '../bundle/catalog.js'
 import { mayOwnAddress } from './addresses.js'
 import { CrashRecovery } from './crash-recovery.js'
 import { RestartBackoff } from './restart-backoff.js'
-import { AppRunner, type RunnerOptions, type RunnerOwner } from './runner.js'
+import { AppRunner, type RunnerOptions, type RunnerHandlers } from './runner.js'
 import type { TaskOptions } from '../tasks.js'
 import { handoffTimeoutMs } from '../rollout/rollout.js'
 import { maxErrorLength, type Standing, type Want } from '../rollout/app-state.js'
@@ -16,9 +16,9 @@ import { maxErrorLength, type Standing, type Want } from '../rollout/app-state.j
 const log = createDebug('telepathine:apps')
 
 /** The interface that an app host provides to its supervisors. */
-export interface SupervisorOwner extends RunnerOptions {
+export interface SupervisorDeps extends RunnerOptions {
   readonly work: Dispatcher
-  readonly catalog: Pick<VersionCatalog, 'has' | 'ran' | 'resolveRequested' | 'resolveEarlier'>
+  readonly catalog: Pick<VersionCatalog, 'has' | 'getRunHistory' | 'resolveRequestedCode' | 'resolveEarlierCode'>
   /** How long running tasks have to finish when their app is stopped or replaced, in milliseconds. */
   readonly graceMs: number
   /**
@@ -46,7 +46,7 @@ export interface SupervisorOwner extends RunnerOptions {
  */
 const canaryUptimeMs = 1_000
 /** Maximum number of earlier versions to try after a start command fails. */
-const maxFallbacks = 3
+const maxFallbackVersions = 3
 
 /** The checks that a new process must pass before it is considered to be running. */
 interface StartupChecks {
@@ -90,7 +90,7 @@ export function appServiceName(app: string): string {
  */
 export class AppSupervisor {
   readonly app: string
-  readonly #owner: SupervisorOwner
+  readonly #deps: SupervisorDeps
   readonly #crashRecovery: CrashRecovery
   #runner: AppRunner | undefined
   /** The code that the current runner is running. */
@@ -99,9 +99,9 @@ export class AppSupervisor {
   /** Whether this peer should offer the app's service whenever the app is up. */
   #shouldOfferService = false
   /** Whether the service is being offered for an app that doesn't accept tasks yet. */
-  #isStarting = false
+  #isAdvertisedAsStarting = false
   /** Whether the previous runner, which the current runner replaced, accepted tasks. */
-  #replacesWorker = false
+  #previousAcceptedTasks = false
   /** Replaced runners that are finishing their remaining tasks, mapped to their archive hashes. */
   readonly #drainingRunners = new Map<AppRunner, string | undefined>()
   /** One promise for each replaced runner or withdrawn service that is still finishing its tasks. */
@@ -124,22 +124,22 @@ export class AppSupervisor {
     error: undefined,
     tried: false,
   }
-  #stepQueue: Promise<void> = Promise.resolve()
-  #stepController: AbortController | undefined
+  #operationQueue: Promise<void> = Promise.resolve()
+  #operationController: AbortController | undefined
   #backoff = new RestartBackoff()
   #cancelRetry: (() => void) | undefined
 
-  constructor(app: string, want: Want, owner: SupervisorOwner) {
+  constructor(app: string, want: Want, deps: SupervisorDeps) {
     this.app = app
-    this.#owner = owner
+    this.#deps = deps
     this.#desiredState = want
     this.#crashRecovery = new CrashRecovery({
       sharedRunner: () => this.#activeRunner,
       createRunner: () =>
         new AppRunner(
           this.#activeRunner.spec,
-          owner,
-          this.#createRunnerOwner(() => undefined),
+          deps,
+          this.#createRunnerHandlers(() => undefined),
         ),
     })
   }
@@ -159,7 +159,7 @@ export class AppSupervisor {
   }
 
   /** Whether an app from this archive is still running on this peer. */
-  needs(archive: string): boolean {
+  isArchiveInUse(archive: string): boolean {
     return (
       this.archive === archive ||
       [...this.#drainingRunners].some(([{ isBusy }, runnerArchive]) => isBusy && runnerArchive === archive)
@@ -180,7 +180,7 @@ export class AppSupervisor {
       want.order === this.#desiredState.order &&
       want.hash === this.#desiredState.hash &&
       blockedReason === this.#blockedReason
-    if (this.#stepController && isSame && isChosen === this.#isSelected) return this.#publishStoredHash()
+    if (this.#operationController && isSame && isChosen === this.#isSelected) return this.#publishStoredHash()
     this.#desiredState = want
     this.#isSelected = isChosen
     this.#blockedReason = blockedReason
@@ -190,14 +190,14 @@ export class AppSupervisor {
     const fresh = { order: want.order, error: blockedReason, tried: false }
     if (blockedReason !== undefined) this.#publishStatus({ ...fresh, state: 'failed' })
     else if (this.#shouldRun) this.#publishStatus({ ...fresh, state: 'starting' })
-    this.#startStep('superseded by another start or stop request', (signal) => this.#applyDesiredState(signal))
+    this.#startOperation('superseded by another start or stop request', (signal) => this.#applyDesiredState(signal))
   }
 
   /** Stops accepting tasks. Stops the app once the running tasks have finished, or after `graceMs`. */
   async close(graceMs: number): Promise<void> {
     this.#cancelRetry?.()
-    this.#stepController?.abort(new Error('the peer is stopping'))
-    await this.#stepQueue
+    this.#operationController?.abort(new Error('the peer is stopping'))
+    await this.#operationQueue
     await this.#drainAndStop(graceMs)
   }
 
@@ -208,11 +208,11 @@ export class AppSupervisor {
   }
 
   /** Aborts the async operation that is in progress, and calls `run` once that operation has finished. */
-  #startStep(reason: string, run: (signal: AbortSignal) => Promise<void>): void {
+  #startOperation(reason: string, run: (signal: AbortSignal) => Promise<void>): void {
     this.#cancelRetry?.()
-    this.#stepController?.abort(new Error(reason))
-    const { signal } = (this.#stepController = new AbortController())
-    this.#stepQueue = this.#stepQueue.then(() => (signal.aborted ? undefined : run(signal)))
+    this.#operationController?.abort(new Error(reason))
+    const { signal } = (this.#operationController = new AbortController())
+    this.#operationQueue = this.#operationQueue.then(() => (signal.aborted ? undefined : run(signal)))
   }
 
   get #shouldRun(): boolean {
@@ -225,15 +225,21 @@ export class AppSupervisor {
     try {
       if (this.#shouldRun) return await this.#startApp(signal)
       // Stop waiting for the remaining tasks if a new command arrives.
-      await Promise.race([this.#drainAndStop(this.#owner.graceMs, signal), waitForAbort(signal)])
+      await Promise.race([this.#drainAndStop(this.#deps.graceMs, signal), waitForAbort(signal)])
       if (signal.aborted || this.#blockedReason !== undefined) return
-      this.#publishStatus({ state: 'stopped', order, holds: this.#storedHash(), error: undefined, tried: false })
+      this.#publishStatus({
+        state: 'stopped',
+        order,
+        holds: this.#getStoredManifestHash(),
+        error: undefined,
+        tried: false,
+      })
     } catch (error) {
       if (signal.aborted) return
       const { code, message } = error as NodeJS.ErrnoException
       // The old version keeps running.
       this.#publishStatus({ state: 'failed', order, error: message.slice(0, maxErrorLength) })
-      if (code === 'ERR_DENIED') this.#owner.onCodeRejected(this.app, error as Error)
+      if (code === 'ERR_DENIED') this.#deps.onCodeRejected(this.app, error as Error)
       await this.#recoverFromFailure(error, signal)
     }
   }
@@ -244,9 +250,9 @@ export class AppSupervisor {
   async #recoverFromFailure(failure: unknown, signal: AbortSignal): Promise<void> {
     if (!this.#runner) await this.#startEarlierVersion(signal)
     if (signal.aborted) return
-    this.#cancelRetry = this.#owner.clock.after(this.#backoff.recordCrash(0), () => {
+    this.#cancelRetry = this.#deps.clock.after(this.#backoff.recordCrash(0), () => {
       const isDue = this.#shouldRetry(failure)
-      this.#startStep('the start is being retried', (next) =>
+      this.#startOperation('the start is being retried', (next) =>
         isDue ? this.#applyDesiredState(next) : this.#recoverFromFailure(failure, next),
       )
     })
@@ -257,19 +263,17 @@ export class AppSupervisor {
     // Retry only if no older version is running, because each retry would stop that version in case it holds the port
     // or lock.
     if (failure instanceof ResourceInUseError && !this.#runner) return true
-    return (
-      (failure as NodeJS.ErrnoException).code !== 'ERR_DENIED' && this.#owner.isProven(this.app, this.#desiredState)
-    )
+    return (failure as NodeJS.ErrnoException).code !== 'ERR_DENIED' && this.#deps.isProven(this.app, this.#desiredState)
   }
 
   async #startEarlierVersion(signal: AbortSignal): Promise<void> {
-    const { catalog } = this.#owner
+    const { catalog } = this.#deps
     for (const name of catalog
-      .ran(this.app)
+      .getRunHistory(this.app)
       .filter(({ hash }) => hash !== this.#desiredState.hash)
-      .slice(0, maxFallbacks)) {
+      .slice(0, maxFallbackVersions)) {
       try {
-        const code = await catalog.resolveEarlier(this.app, name, signal)
+        const code = await catalog.resolveEarlierCode(this.app, name, signal)
         signal.throwIfAborted()
         this.#switchToRunner(await this.#launchRunner(code, { isCanary: false, mustAcceptTasks: false }, signal), code)
         return this.#publishStatus({ version: code.spec.version })
@@ -282,11 +286,11 @@ export class AppSupervisor {
 
   async #startApp(signal: AbortSignal): Promise<void> {
     const want = this.#desiredState
-    const { catalog } = this.#owner
+    const { catalog } = this.#deps
     // If the app was being stopped, start a new process, because its files may have changed.
     if (!this.#shouldOfferService) this.#retireRunner()
     if (want.hash !== undefined && !catalog.has(want.hash)) this.#publishStatus({ state: 'fetching' })
-    const code = await catalog.resolveRequested(this.app, want, this.#owner.isProven(this.app, want), signal)
+    const code = await catalog.resolveRequestedCode(this.app, want, this.#deps.isProven(this.app, want), signal)
     signal.throwIfAborted()
     const isSame =
       code.identity === this.#code?.identity && (code.archive !== undefined || !(await this.#runner?.isOutdated()))
@@ -294,12 +298,12 @@ export class AppSupervisor {
     const { state = 'stopped' } = this.#runner ?? {}
     if (isSame && state !== 'failed' && state !== 'stopped') {
       this.#isRunnerCurrent = true
-      return this.#publishStatus({ state, holds: this.#storedHash() })
+      return this.#publishStatus({ state, holds: this.#getStoredManifestHash() })
     }
     let isCanary = false
     if (want.hash !== undefined) {
-      this.#publishStatus({ state: 'ready', holds: this.#storedHash() })
-      isCanary = await this.#owner.waitForTurn(this.app, want, signal)
+      this.#publishStatus({ state: 'ready', holds: this.#getStoredManifestHash() })
+      isCanary = await this.#deps.waitForTurn(this.app, want, signal)
     }
     this.#publishStatus({ state: 'starting', tried: true })
     const replacesWorker = this.#runner?.hasAcceptedTasks ?? (isCanary && want.replacesWorker === true)
@@ -317,14 +321,14 @@ export class AppSupervisor {
    */
   #mustAcceptTasks({ hash }: Want, isFirst: boolean): boolean {
     if (this.#runner) return this.#runner.hasAcceptedTasks
-    return isFirst && this.#owner.catalog.ran(this.app).some((name) => name.hash !== hash)
+    return isFirst && this.#deps.catalog.getRunHistory(this.app).some((name) => name.hash !== hash)
   }
 
   async #launchRunner(code: AppCode, checks: StartupChecks, signal: AbortSignal): Promise<AppRunner> {
     const runner: AppRunner = new AppRunner(
       code.spec,
-      this.#owner,
-      this.#createRunnerOwner((state, reason) => {
+      this.#deps,
+      this.#createRunnerHandlers((state, reason) => {
         if (this.#runner === runner) this.#handleStateChange(state, reason)
       }),
     )
@@ -348,7 +352,7 @@ export class AppSupervisor {
     }
     // The two versions can't run side by side, so stop the old one and try again. If the new version still fails, the
     // old version is restarted.
-    await this.#drainAndStop(this.#owner.graceMs, signal)
+    await this.#drainAndStop(this.#deps.graceMs, signal)
     signal.throwIfAborted()
     return this.#launchRunner(code, checks, signal)
   }
@@ -357,18 +361,18 @@ export class AppSupervisor {
   #switchToRunner(runner: AppRunner, code: AppCode): void {
     const [before, after] = [this.#runner?.spec.config, code.spec.config]
     if (before?.concurrency !== after.concurrency || before.queue !== after.queue) this.#withdrawService()
-    this.#replacesWorker = this.#runner?.hasAcceptedTasks === true
+    this.#previousAcceptedTasks = this.#runner?.hasAcceptedTasks === true
     this.#retireRunner()
     this.#runner = runner
     this.#code = code
     this.#offerService()
   }
 
-  #createRunnerOwner(onStateChange: RunnerOwner['onStateChange']): RunnerOwner {
+  #createRunnerHandlers(onStateChange: RunnerHandlers['onStateChange']): RunnerHandlers {
     return {
       onStateChange,
-      onEvent: (value) => this.#owner.onEvent(this.app, value),
-      onOutput: (line) => this.#owner.onOutput(this.app, line),
+      onEvent: (value) => this.#deps.onEvent(this.app, value),
+      onOutput: (line) => this.#deps.onOutput(this.app, line),
     }
   }
 
@@ -389,7 +393,7 @@ export class AppSupervisor {
     this.#drainingRunners.set(runner, this.archive)
     this.#runner = undefined
     this.#code = undefined
-    this.#trackStop(runner.drainAndStop(this.#owner.graceMs).finally(() => this.#drainingRunners.delete(runner)))
+    this.#trackStop(runner.drainAndStop(this.#deps.graceMs).finally(() => this.#drainingRunners.delete(runner)))
   }
 
   #trackStop(ended: Promise<void>): void {
@@ -400,10 +404,10 @@ export class AppSupervisor {
   #offerService(): void {
     this.#shouldOfferService = true
     const { acceptsTasks, spec } = this.#activeRunner
-    if (this.#isStarting === acceptsTasks) this.#withdrawService()
-    this.#isStarting = !acceptsTasks
+    if (this.#isAdvertisedAsStarting === acceptsTasks) this.#withdrawService()
+    this.#isAdvertisedAsStarting = !acceptsTasks
     const { concurrency, queue } = spec.config
-    const { work } = this.#owner
+    const { work } = this.#deps
     const handler: Handler = (input: unknown, call) => {
       const { streams, signal, deadline } = call
       const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
@@ -414,7 +418,7 @@ export class AppSupervisor {
       queue,
       // If the peer has a queue, the app also runs jobs from it.
       durable: work.hasQueue && acceptsTasks,
-      tags: acceptsTasks ? [] : [startingTag, ...(work.hasQueue ? [durableLaterTag] : [])],
+      tags: acceptsTasks ? [] : [startingTag, ...(work.hasQueue ? [durableAfterStartTag] : [])],
     })
   }
 
@@ -437,14 +441,14 @@ export class AppSupervisor {
    * field to find out which peers they can download a version from.
    */
   #publishStoredHash(): void {
-    const holds = this.#storedHash()
+    const holds = this.#getStoredManifestHash()
     if (this.#status.state === 'stopped' && holds !== this.#status.holds) this.#publishStatus({ holds })
   }
 
   /** Returns the requested version's manifest hash if other peers can download that version from this one. */
-  #storedHash(): string | undefined {
+  #getStoredManifestHash(): string | undefined {
     const { hash } = this.#desiredState
-    return hash !== undefined && this.#owner.catalog.has(hash) ? hash : undefined
+    return hash !== undefined && this.#deps.catalog.has(hash) ? hash : undefined
   }
 
   /** Handles a change in the current runner's state. */
@@ -467,7 +471,7 @@ export class AppSupervisor {
   async #drainAndStop(graceMs: number, resumeSignal?: AbortSignal): Promise<void> {
     this.#shouldOfferService = false
     this.#withdrawService()
-    const cancel = setLongTimeout(this.#owner.clock, graceMs, () => void this.stopNow())
+    const cancel = setLongTimeout(this.#deps.clock, graceMs, () => void this.stopNow())
     resumeSignal?.addEventListener('abort', cancel)
     while (this.#pendingStops.size > 0) await Promise.all(this.#pendingStops)
     cancel()
@@ -490,7 +494,8 @@ export class AppSupervisor {
     if (state === 'failed') return runner && version === undefined ? 'its old process is still running' : undefined
     if (state !== 'running' || !runner || runner.acceptsTasks) return undefined
     return (
-      runner.notice ?? (this.#replacesWorker ? 'it is not accepting tasks yet, unlike the previous version' : undefined)
+      runner.notice ??
+      (this.#previousAcceptedTasks ? 'it is not accepting tasks yet, unlike the previous version' : undefined)
     )
   }
 
@@ -498,7 +503,7 @@ export class AppSupervisor {
     const { notice: _, ...standing } = { ...this.#status, ...change }
     const notice = this.#getNotice(standing)
     this.#status = { ...standing, ...(notice !== undefined && { notice }) }
-    this.#owner.publish(this.app, this.#status)
+    this.#deps.publish(this.app, this.#status)
   }
 }
 

@@ -93,7 +93,7 @@ export const maxErrorLength = 2_000
 const maxClockSkewMs = 86_400_000
 
 /** Creates the ID and timestamp for a new command. The timestamp is always later than the previous command's. */
-export function createCommandStamp(before: Want | undefined, now: number): Pick<Want, 'order' | 'at'> {
+export function createCommandIdAndTime(before: Want | undefined, now: number): Pick<Want, 'order' | 'at'> {
   return { order: randomBytes(8).toString('hex'), at: Math.max(now, (before?.at ?? 0) + 1) }
 }
 

@@ -18,7 +18,7 @@ interface Options extends JoinOptions {
  * for `discoveryQuietMs`.
  */
 const discoveryTimeoutMs = 5_000
-const discoveryQuietMs = 300
+const discoveryIdleTimeoutMs = 300
 /** How long to wait for outstanding responses after the input ends. */
 const responseTimeoutMs = 60_000
 
@@ -82,7 +82,7 @@ async function waitForAgents(client: Mapper, interrupted: AbortSignal): Promise<
   let count = 0
   do {
     before = count
-    await delay(before === 0 ? discoveryQuietMs / 10 : discoveryQuietMs)
+    await delay(before === 0 ? discoveryIdleTimeoutMs / 10 : discoveryIdleTimeoutMs)
     count = client.agents().length
   } while (!interrupted.aborted && Date.now() < until && (count === 0 || count > before))
 }

@@ -1,5 +1,5 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
+import type { FinishedJobsPage, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { Discarded } from '../../work/index.js'
 import type { PeerAddress } from '../common/arguments.js'
 import { type PeerCommandOptions, peerCommand, createClient, formatExamples } from '../common/peer-command.js'
@@ -124,7 +124,7 @@ export function queue(program: Command): void {
       const isChange = (pause ?? resume ?? perSecond) !== undefined
       if (name === undefined) {
         if (isChange || state !== undefined) throw new Error('missing job name; add it after <host:port>')
-        if (options.overview && (await isOldRelease(client))) warn(tooOldMessage(client, '--overview'))
+        if (options.overview && (await isOldRelease(client))) warn(formatOldReleaseError(client, '--overview'))
         if (json) return printJSON(await client.request(options.overview ? '/queues?overview=true' : '/queues'))
         return printQueues(await fetchOverview(client))
       }
@@ -161,19 +161,19 @@ async function isOldRelease(client: PeerClient): Promise<boolean> {
   return '/queues' in paths && !('/discards' in paths)
 }
 
-function tooOldMessage({ name }: PeerClient, what: string): string {
+function formatOldReleaseError({ name }: PeerClient, what: string): string {
   return `the peer ${name} is too old for ${what}; use a peer with a release later than 1.3.0`
 }
 
 async function requireNewerRelease(client: PeerClient, what: string): Promise<void> {
-  if (await isOldRelease(client)) throw new Error(tooOldMessage(client, what))
+  if (await isOldRelease(client)) throw new Error(formatOldReleaseError(client, what))
 }
 
 /** Returns the order in which the peer will list the jobs, and warns if it can't use the requested order. */
 async function resolveOrder(client: PeerClient, { order, state, json }: QueueOptions): Promise<string | undefined> {
   const wanted = order ?? (state === undefined && !json ? 'newest' : undefined)
   if (wanted !== 'newest' || !(await isOldRelease(client))) return wanted
-  warn(`listing oldest first: ${tooOldMessage(client, '--order newest')}`)
+  warn(`listing oldest first: ${formatOldReleaseError(client, '--order newest')}`)
   return 'oldest'
 }
 
@@ -192,7 +192,7 @@ async function listJobsInState(list: FetchJobs, options: QueueOptions): Promise<
   const { state, from, order, json } = options
   if (json) return printJSON(await list({ state, from, order }))
   if (state === 'finished')
-    return printFinishedJobs((await list({ state, from, preview: maxCellLength })) as FinishedRows)
+    return printFinishedJobs((await list({ state, from, preview: maxCellLength })) as FinishedJobsPage)
   if (state === 'dead' && order !== undefined) return listDeadLetters(list, options)
   printJobPage((await list({ state, from, order })) as JobPage)
 }

@@ -12,7 +12,7 @@ import { type PeerClient, PeerHTTPError, type PeerRequest } from '../common/clie
 import { type PeerCommandOptions, peerCommand, createClient, formatExamples } from '../common/peer-command.js'
 import { printJSON, printValue, warn } from '../common/output.js'
 import { createInterruptSignal, delayAbort } from '../common/shutdown.js'
-import { waitForTerminal } from '../common/stdio.js'
+import { waitForTerminalDrain } from '../common/stdio.js'
 
 interface SendOptions extends PeerCommandOptions {
   readonly job?: boolean
@@ -29,7 +29,7 @@ interface SendOptions extends PeerCommandOptions {
   readonly attempts?: number
 }
 
-const jobHint = '; add --job to send to a job that peers serve'
+const jobOptionHint = '; add --job to send to a job that peers serve'
 
 /** Adds the `send` command, which sends a task to a worker app or any other service. */
 export function send(program: Command): void {
@@ -80,7 +80,7 @@ export function send(program: Command): void {
     )
     .action(async (address: PeerAddress, name: string, given: string | undefined, options: SendOptions) => {
       const client = createClient(address, { timeout: defaultTimeoutSeconds, ...options })
-      const path = options.job ? `/jobs/${encodeURIComponent(name)}` : `/apps/${parseAppName(name, jobHint)}`
+      const path = options.job ? `/jobs/${encodeURIComponent(name)}` : `/apps/${parseAppName(name, jobOptionHint)}`
       const task = given === '-' ? await text(process.stdin) : given
       const request = {
         method: 'POST',
@@ -94,7 +94,7 @@ export function send(program: Command): void {
         return options.json ? printJSON(result ?? null) : printValue(result ?? null)
       }
       for await (const line of client.stream(path, request)) {
-        await waitForTerminal(request.signal)
+        await waitForTerminalDrain(request.signal)
         if (line.type === 'chunk') printJSON(line['value'])
         else if (line.type === 'end') return handleStreamEnd(line)
       }

@@ -20,9 +20,9 @@ export function top(program: Command): void {
     )
     .addHelpText('after', formatExamples('top :1111', 'top :1111 --once', 'top :1111 --json'))
     .action(async (address: PeerAddress, options: TopOptions) => {
-      const { LiveView, showOnce } = await import('../top/view.js')
+      const { LiveView, printClusterOnce } = await import('../top/view.js')
       const { stdin, stdout } = process
-      if (options.once || options.json || !stdout.isTTY) return showOnce(address, options)
+      if (options.once || options.json || !stdout.isTTY) return printClusterOnce(address, options)
       return new LiveView(address, options, !process.env['NO_COLOR'], stdin, stdout).run(createInterruptSignal())
     })
 }

@@ -1,6 +1,6 @@
 import { sep } from 'node:path'
 import { InvalidArgumentError } from 'commander'
-import { redactLogin, registerSecret } from '../../common/secrets.js'
+import { redactAddress, registerSecret } from '../../common/secrets.js'
 
 /** HTTP address of a peer. */
 export interface PeerAddress {
@@ -18,7 +18,7 @@ export function parsePeerAddress(text: string): PeerAddress {
   const port = Number(digits)
   if (digits === undefined || port > 65_535) {
     // Commander includes the argument in its error message, so redact any credentials.
-    if (text.includes('@')) registerSecret(text, redactLogin(text))
+    if (text.includes('@')) registerSecret(text, redactAddress(text))
     throw new InvalidArgumentError('It must be host:port, :port or [v6]:port.')
   }
   const name = host === '' ? `127.0.0.1:${port}` : text

@@ -1,6 +1,6 @@
 /** Prints queues and jobs for the `queue` command. */
 import { escapeControlsInLines } from '../../common/escapes.js'
-import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
+import type { FinishedJobsPage, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { QueueInfo, QueueOverview } from '../../work/index.js'
 import { sanitize, print, printTable, formatShortAge, warn } from './output.js'
 
@@ -50,7 +50,7 @@ export function printJobPage({ jobs, next }: JobPage): void {
   if (next !== undefined) print(sanitize(`more: --from ${next}`))
 }
 
-export function printFinishedJobs({ jobs, next, among }: FinishedRows): void {
+export function printFinishedJobs({ jobs, next, among }: FinishedJobsPage): void {
   const now = Date.now()
   const rows = jobs.map((job) => {
     const { token, finishedAt = 0, state, attempts = '-', worker = '-', result } = job

@@ -8,10 +8,10 @@ import { sanitize, print, type Progress } from './output.js'
 
 const pollIntervalMs = 150
 /** Time allowed for a start or stop request to reach all peers. */
-const requestPropagationMs = 1_000
+const propagationTimeoutMs = 1_000
 /** How long the final status request can take. It starts just after the rollout's timeout expires. */
 const lastPollTimeoutMs = 1_000
-const continuationHint = 'the peers will continue without this command'
+const rolloutContinuesHint = 'the peers will continue without this command'
 
 /** Final status of an app on one peer. */
 export interface PeerOutcome {
@@ -66,20 +66,20 @@ export async function waitForRollout(
       progress.clear()
       if (!signal.aborted) throw cause
       const why = timeoutSignal.aborted ? `${timedOut}: ${client.name} is not responding` : 'interrupted'
-      throw new Error(`${why}; ${continuationHint}`, { cause })
+      throw new Error(`${why}; ${rolloutContinuesHint}`, { cause })
     })) as AppInfo
     if (info.want.order !== order)
       throw new Error(`another start or stop request for ${app} has replaced this one: ${info.want.order}`)
     const targets = wanted === 'running' ? info.chosen : Object.keys(info.peers)
     const statuses = targets.map((peer) => [peer, info.peers[peer]] as const)
-    const settled = statuses.filter(([, status]) => status?.order === order && isSettled(status.state, wanted))
+    const settled = statuses.filter(([, status]) => status?.order === order && isFinalState(status.state, wanted))
     const rest = formatPending(
       statuses.map(([, status]) => status),
       order,
       wanted,
     )
     progress.show(`${app}: ${settled.length} of ${targets.length} peers${rest}`)
-    const isPastSettleTime = Date.now() - startedAt > requestPropagationMs
+    const isPastSettleTime = Date.now() - startedAt > propagationTimeoutMs
     const isDone =
       settled.length === targets.length && (isPastSettleTime || settled.every(([, status]) => status?.state === wanted))
     if (isDone && (targets.length > 0 || isPastSettleTime)) {
@@ -90,9 +90,9 @@ export async function waitForRollout(
     if (Date.now() - startedAt > timeoutMs) {
       progress.clear()
       const late = statuses
-        .filter(([, status]) => status?.order !== order || !isSettled(status.state, wanted))
+        .filter(([, status]) => status?.order !== order || !isFinalState(status.state, wanted))
         .map(([peer]) => peer)
-      throw new Error(`${timedOut} on ${late.join(', ')}; ${continuationHint}`)
+      throw new Error(`${timedOut} on ${late.join(', ')}; ${rolloutContinuesHint}`)
     }
     await sleep(pollIntervalMs)
   }
@@ -118,13 +118,13 @@ type PeerStatus = AppInfo['peers'][string] | undefined
 function formatPending(statuses: readonly PeerStatus[], order: string, wanted: 'running' | 'stopped'): string {
   const counts = new Map<string, number>()
   for (const status of statuses) {
-    if (status?.order === order && !isSettled(status.state, wanted))
+    if (status?.order === order && !isFinalState(status.state, wanted))
       counts.set(status.state, (counts.get(status.state) ?? 0) + 1)
   }
   return [...counts].map(([state, count]) => `, ${count} ${state}`).join('')
 }
 
-function isSettled(state: string, wanted: 'running' | 'stopped'): boolean {
+function isFinalState(state: string, wanted: 'running' | 'stopped'): boolean {
   return state === wanted || state === 'failed'
 }
 

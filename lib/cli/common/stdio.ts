@@ -67,7 +67,7 @@ export function flushOutput(): Promise<unknown> {
  * Applies backpressure: if stdout or stderr has buffered `maxStreamBacklogBytes` or more, waits for it to drain.
  * Resolves with whether it had to wait.
  */
-export async function waitForReader(signal: AbortSignal): Promise<boolean> {
+export async function waitForOutputDrain(signal: AbortSignal): Promise<boolean> {
   const full = [process.stdout, process.stderr].filter((stream) => stream.writableLength >= maxStreamBacklogBytes)
   // Write errors are left to `handleOutputErrors`.
   await Promise.allSettled(full.map((stream) => once(stream, 'drain', { signal })))
@@ -75,7 +75,7 @@ export async function waitForReader(signal: AbortSignal): Promise<boolean> {
 }
 
 /** If stdout is a terminal, waits for it to drain, so that little output remains to be printed after Ctrl-C. */
-export async function waitForTerminal(signal: AbortSignal): Promise<void> {
+export async function waitForTerminalDrain(signal: AbortSignal): Promise<void> {
   const { stdout } = process
   if (stdout.isTTY && stdout.writableNeedDrain) await once(stdout, 'drain', { signal }).catch(() => undefined)
 }
@@ -84,7 +84,7 @@ export async function waitForTerminal(signal: AbortSignal): Promise<void> {
  * Sets a failure exit code, and warns about unwritten output, when a command has to exit before it has finished. Does
  * nothing for servers.
  */
-export function abandonOutput(): void {
+export function reportIncompleteOutput(): void {
   if (outputRole === 'log') return
   if (process.stdout.writableLength > 0)
     warnAboutLostOutput('its reader is too slow, so the remaining output is dropped')
@@ -95,7 +95,7 @@ export function abandonOutput(): void {
  * Makes writes to a terminal asynchronous, like those to a pipe. Otherwise, a stalled terminal blocks the event loop,
  * and signal listeners never run. Node.js has no public API for this.
  */
-export function unblockTerminal(): void {
+export function makeTerminalNonBlocking(): void {
   for (const stream of [process.stdout, process.stderr]) {
     const { _handle: handle } = stream as { _handle?: { fd?: number; setBlocking?(isBlocking: boolean): void } }
     // Only do this if libuv has reopened the terminal (fd above 2). Otherwise, it would also become non-blocking for

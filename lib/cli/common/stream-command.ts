@@ -4,7 +4,7 @@ import { type PeerCommandOptions, peerCommand, createClient } from './peer-comma
 import type { StreamMessage } from './client.js'
 import { print, printJSON, warn } from './output.js'
 import { createInterruptSignal } from './shutdown.js'
-import { waitForReader, waitForTerminal } from './stdio.js'
+import { waitForOutputDrain, waitForTerminalDrain } from './stdio.js'
 
 /** Describes a command that prints events or key updates until Ctrl-C. */
 export interface StreamCommandSpec {
@@ -33,8 +33,8 @@ export function addStreamCommand(program: Command, { name, description, subject,
         for await (const line of client.stream(path, { signal: interrupted })) {
           // Apply backpressure if the output is slow. Meanwhile, the peer buffers events up to its own limit, then
           // drops them and reports how many.
-          await waitForTerminal(interrupted)
-          if (await waitForReader(interrupted)) hasWaited = true
+          await waitForTerminalDrain(interrupted)
+          if (await waitForOutputDrain(interrupted)) hasWaited = true
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)
           if (line.type === 'missed') {
             warn(`missed ${String(line['count'])}, because this command is reading too slowly`)

@@ -6,14 +6,14 @@ import type { CountResult } from './report.js'
 /** Number of calls in flight at a time. */
 const concurrency = 8
 
-interface Primes {
+interface PrimeServices {
   services: { primes(block: { from: number; to: number }): { primes: number; worker: string; attempt: number } }
 }
 
 /** Counts primes on one peer, either as a worker or as the caller. */
 export class PrimeCounter {
-  readonly #peer: Telepathine<Primes>
-  readonly #work: Dispatcher<Primes>
+  readonly #peer: Telepathine<PrimeServices>
+  readonly #work: Dispatcher<PrimeServices>
   #hangTrigger: { calls: number; readonly onHeld: () => void } | undefined
 
   constructor(peer: Telepathine) {

@@ -166,7 +166,7 @@ async function killDuringCalls(
   const lost = await waitForAll(
     survivors,
     `peer ${victim.number} is dead`,
-    matchLostReport(victim),
+    matchPeerLostReport(victim),
     killed,
     stepTimeoutMs,
   )
@@ -294,7 +294,7 @@ function matchKeyReport(
   return (report) => report.what === what && report.peer === peer.name && report.key === key
 }
 
-function matchLostReport(peer: PeerProcess): (report: Report) => boolean {
+function matchPeerLostReport(peer: PeerProcess): (report: Report) => boolean {
   return (report) => report.what === 'lost' && report.peer === peer.name
 }
 

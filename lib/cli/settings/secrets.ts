@@ -14,7 +14,7 @@ export function registerArguments(args: readonly string[]): void {
     isKey = args[i - 1] === '--network' || (isKey && /^[^.:/]{16,}$/.test(argument))
     const isCredential = (isKey || args[i - 1] === '--token') && !/^--[a-z]/.test(argument)
     if (isCredential) registerCredential(argument)
-    else registerValue(argument)
+    else registerPossibleSecret(argument)
   }
 }
 
@@ -22,7 +22,7 @@ export function registerArguments(args: readonly string[]): void {
 export function registerSetting({ name, value }: Pick<Setting, 'name' | 'value'>): void {
   for (const text of extractStrings(value)) {
     if (name === 'token' || name === 'network') registerCredential(text)
-    else registerValue(text)
+    else registerPossibleSecret(text)
   }
 }
 
@@ -31,8 +31,8 @@ function registerCredential(text: string): void {
   if (secret.length >= minSecretLength.token) registerSecret(secret)
 }
 
-function registerValue(text: string): void {
-  const shown = redactedForm(text)
+function registerPossibleSecret(text: string): void {
+  const shown = toRedactedString(text)
   if (shown === text) return
   registerSecret(text, shown)
   registerSecretsInHost(text)
@@ -41,10 +41,10 @@ function registerValue(text: string): void {
   if (escaped !== text) registerSecret(escaped, shown)
   // For `--name=value`, Commander only passes on the value, so register that separately.
   const [, value] = /^--[\w-]+=(.+)$/s.exec(text) ?? []
-  if (value !== undefined && redactedForm(value) !== value) registerSecret(value, redactedForm(value))
+  if (value !== undefined && toRedactedString(value) !== value) registerSecret(value, toRedactedString(value))
 }
 
-function redactedForm(text: string): string {
+function toRedactedString(text: string): string {
   if (text.length < minSecretLength.token) return text
   // Redact anything that looks like JSON, even if the shell has stripped its quotes. A key name such as `{user:1}:cart`
   // doesn't match.

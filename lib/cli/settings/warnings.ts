@@ -12,7 +12,7 @@ const placeholderPattern =
  */
 const bareVariablePattern = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
 /** Matches comma-separated network keys. A key can itself contain a comma, so each side must look like a whole key. */
-const joinedKeysPattern = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
+const commaSeparatedKeysPattern = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
 const homePathPattern = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
 
 /**
@@ -26,11 +26,14 @@ export function findSettingWarnings(setting: Setting): string[] {
       findSettingWarnings({ ...setting, label: `${label}.${key}`, value: inner }),
     )
   }
-  const found = [listWarning(setting), ...extractStrings(value).flatMap((text) => [...stringWarnings(setting, text)])]
+  const found = [
+    findListWarning(setting),
+    ...extractStrings(value).flatMap((text) => [...findStringWarnings(setting, text)]),
+  ]
   return [...new Set(found)].filter((each) => each !== undefined).map((warning) => `${label} ${warning}`)
 }
 
-function listWarning({ name, value, shape }: Setting): string | undefined {
+function findListWarning({ name, value, shape }: Setting): string | undefined {
   if (!Array.isArray(value)) return undefined
   if (value.length === 0 && name === 'network') {
     return 'is an empty list, so it sets no key; add one from telepathine keygen, or remove the setting'
@@ -40,7 +43,7 @@ function listWarning({ name, value, shape }: Setting): string | undefined {
   return `takes a single value, got a list of ${value.length}; write one value without brackets`
 }
 
-function* stringWarnings({ name, shape, isPath }: Setting, given: string): Generator<string> {
+function* findStringWarnings({ name, shape, isPath }: Setting, given: string): Generator<string> {
   const text = trimAndUnquote(given)
   const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
   if (placeholderPattern.test(text) || segments.some((segment) => bareVariablePattern.test(segment))) {
@@ -60,6 +63,6 @@ function* stringWarnings({ name, shape, isPath }: Setting, given: string): Gener
 }
 
 function looksLikeList(name: string, text: string): boolean {
-  if (name === 'network') return joinedKeysPattern.test(text)
+  if (name === 'network') return commaSeparatedKeysPattern.test(text)
   return name === 'appEnv' ? /[,;\s]/.test(text) : text.includes(',')
 }

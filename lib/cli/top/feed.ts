@@ -1,5 +1,5 @@
 import { WebSocket } from 'ws'
-import { LiveClose, liveProtocol, liveVersion, type LiveMessage } from '../../http/live/protocol.js'
+import { LiveCloseCode, liveProtocol, liveProtocolVersion, type LiveMessage } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
 import type { PeerCommandOptions } from '../common/peer-command.js'
 
@@ -37,7 +37,7 @@ export class FeedConnection {
       connectMs,
     )
     this.#socket.on('open', () => {
-      this.#socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { stream: {} } }))
+      this.#socket.send(JSON.stringify({ type: 'hello', version: liveProtocolVersion, want: { stream: {} } }))
     })
     this.#socket.on('message', (data: Buffer) => this.#handleMessage(data.toString()))
     this.#socket.on('unexpected-response', (_, { statusCode }) => this.#closeWithError(this.#explainStatus(statusCode)))
@@ -83,9 +83,9 @@ export class FeedConnection {
   }
 
   #explainClose(code: number): string {
-    if (code === LiveClose.unauthorized) return this.#explainStatus(401)
-    if (code === LiveClose.version) return `${this.#name} uses a different version of the live feed`
-    if (code === LiveClose.slow) return `${this.#name} closed the connection: this terminal is too slow`
+    if (code === LiveCloseCode.unauthorized) return this.#explainStatus(401)
+    if (code === LiveCloseCode.version) return `${this.#name} uses a different version of the live feed`
+    if (code === LiveCloseCode.slow) return `${this.#name} closed the connection: this terminal is too slow`
     return `${this.#name} has stopped`
   }
 }

@@ -1,7 +1,7 @@
 import type { Mirror } from '../../http/live/mirror.js'
 import { sampleFields, type ActivityEntry, type Tables } from '../../http/live/protocol.js'
 import { formatShortAge } from '../common/output.js'
-import { sanitizeText, renderTable, type Line, type TextStyle, type Span } from './style.js'
+import { sanitizeText, renderTable, type StyledLine, type TextStyle, type StyledText } from './style.js'
 
 /** Everything needed to render the screen. */
 export interface ScreenState {
@@ -9,7 +9,7 @@ export interface ScreenState {
   /** Activity entries, oldest first. If undefined, the activity section is hidden. */
   readonly activity: readonly ActivityEntry[] | undefined
   /** The status text at the end of the first line. */
-  readonly note: Span
+  readonly note: StyledText
   /** Number of peer rows scrolled out of view at the top. */
   readonly scrollOffset: number
 }
@@ -18,17 +18,17 @@ export interface ScreenState {
  * The fraction of the screen's rows below the header that each section gets. The peers section gets at least its
  * fraction, and the other sections get at most theirs.
  */
-const problemsShare = 0.3
-const peersShare = 0.4
-const servicesShare = 0.25
-const appsShare = 0.15
+const problemsHeightFraction = 0.3
+const peersHeightFraction = 0.4
+const servicesHeightFraction = 0.25
+const appsHeightFraction = 0.15
 const maxSuspicionRows = 3
 /** Minimum height of a section: a blank line, the column titles, one row, and the count of hidden rows. */
 const minSectionRows = 4
 const minActivityRows = 4
 
 /** Renders the screen as lines. If `rows` is Infinity, nothing is truncated. */
-export function renderScreen(scene: ScreenState, rows: number): Line[] {
+export function renderScreen(scene: ScreenState, rows: number): StyledLine[] {
   const { mirror, activity, scrollOffset } = scene
   const head = renderHeader(scene)
   const peers = renderPeers(mirror)
@@ -38,7 +38,7 @@ export function renderScreen(scene: ScreenState, rows: number): Line[] {
   const problems = renderProblems(mirror)
   if (rows === Infinity) return [...head, ...[problems, peers, services, apps, rumours].flatMap(withLeadingBlankLine)]
   let left = rows - head.length
-  const take = (lines: readonly Line[], max: number, from = 0): Line[] => {
+  const take = (lines: readonly StyledLine[], max: number, from = 0): StyledLine[] => {
     const taken = truncateSection(lines, Math.min(max, left), from)
     left -= taken.length
     return taken
@@ -46,29 +46,29 @@ export function renderScreen(scene: ScreenState, rows: number): Line[] {
   const reserved = activity === undefined ? 0 : minActivityRows + 1
   const urgent = take(
     withLeadingBlankLine(problems),
-    Math.max(minSectionRows, Math.floor((left - reserved) * problemsShare)),
+    Math.max(minSectionRows, Math.floor((left - reserved) * problemsHeightFraction)),
   )
   const room = left - reserved
   const after = [
-    take(withLeadingBlankLine(services), Math.max(minSectionRows, Math.floor(room * servicesShare))),
-    take(withLeadingBlankLine(apps), Math.max(minSectionRows, Math.floor(room * appsShare))),
+    take(withLeadingBlankLine(services), Math.max(minSectionRows, Math.floor(room * servicesHeightFraction))),
+    take(withLeadingBlankLine(apps), Math.max(minSectionRows, Math.floor(room * appsHeightFraction))),
     take(withLeadingBlankLine(rumours), maxSuspicionRows + 2),
   ]
   const first = take(
     withLeadingBlankLine(peers),
-    Math.max(left - reserved, Math.floor(room * peersShare)),
+    Math.max(left - reserved, Math.floor(room * peersHeightFraction)),
     scrollOffset,
   )
   const last = activity === undefined ? [] : renderActivity(activity, left)
   return [...head, ...urgent, ...first, ...after.flat(), ...last].slice(0, rows)
 }
 
-function withLeadingBlankLine(lines: readonly Line[]): Line[] {
+function withLeadingBlankLine(lines: readonly StyledLine[]): StyledLine[] {
   return lines.length === 0 ? [] : [[], ...lines]
 }
 
 /** Truncates a section to `max` lines, showing the rows starting at index `from` and a count of the hidden rows. */
-function truncateSection(lines: readonly Line[], max: number, from: number): Line[] {
+function truncateSection(lines: readonly StyledLine[], max: number, from: number): StyledLine[] {
   if (max < minSectionRows) return []
   const [blank = [], titles = [], ...rows] = lines
   if (lines.length === 0 || lines.length <= max) return [...lines]
@@ -80,7 +80,7 @@ function truncateSection(lines: readonly Line[], max: number, from: number): Lin
 
 // ---- Header
 
-function renderHeader({ mirror, note }: ScreenState): Line[] {
+function renderHeader({ mirror, note }: ScreenState): StyledLine[] {
   const { self, peers, history } = mirror
   const states = [...peers.values()].map(({ state }) => state)
   const count = (state: string): number => states.filter((each) => each === state).length
@@ -91,7 +91,7 @@ function renderHeader({ mirror, note }: ScreenState): Line[] {
     history.at(-1)?.[sampleFields.indexOf(field)]
   const rate = (field: (typeof sampleFields)[number]): string => `${formatBytes(sample(field) ?? 0)}/s`
   const lag = (field: (typeof sampleFields)[number]): string => formatMs(sample(field) ?? null)
-  const counted = (state: string, look: TextStyle): Span => ({
+  const counted = (state: string, look: TextStyle): StyledText => ({
     text: `  ${count(state)} ${state}`,
     look: count(state) > 0 ? look : 'dim',
   })
@@ -149,7 +149,7 @@ const stateStyles: Readonly<Record<Tables['peers']['state'], TextStyle>> = {
 /** The sort order of peer states, which puts unhealthy peers first. */
 const stateOrder: Readonly<Record<Tables['peers']['state'], number>> = { suspect: 0, dead: 1, alive: 2, left: 3 }
 
-function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
+function renderPeers({ peers, workers, at, self }: Mirror): StyledLine[] {
   const calls = new Map<string, number>()
   const loads = new Map<string, { load: string; inflight: number }>()
   for (const { peer, calls: rate, load, inflight } of workers.values()) {
@@ -195,11 +195,11 @@ function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
 }
 
 /** Renders the problems. Each remedy gets its own line, because long lines are truncated. */
-function renderProblems({ problems }: Mirror): Line[] {
+function renderProblems({ problems }: Mirror): StyledLine[] {
   if (problems.size === 0) return []
   return [
     [{ text: 'PROBLEMS', look: 'dim' }],
-    ...[...problems.values()].flatMap(({ peer, cause, remedy }): Line[] => [
+    ...[...problems.values()].flatMap(({ peer, cause, remedy }): StyledLine[] => [
       [{ text: `${sanitizeText(peer)}  ` }, { text: sanitizeText(cause), look: 'warn' }],
       [{ text: `  ${sanitizeText(remedy)}`, look: 'dim' }],
     ]),
@@ -207,7 +207,7 @@ function renderProblems({ problems }: Mirror): Line[] {
 }
 
 /** Renders one row per service, aggregating the metrics of its workers. */
-function renderServices({ workers }: Mirror): Line[] {
+function renderServices({ workers }: Mirror): StyledLine[] {
   const services = groupByService(workers.values())
   if (services.size === 0) return []
   const rows = [...services]
@@ -255,7 +255,7 @@ function groupByService(rows: Iterable<Tables['workers']>): Map<string, Tables['
 
 const appStyles: Readonly<Record<string, TextStyle>> = { running: 'good', waiting: 'warn', failed: 'bad' }
 
-function renderApps({ apps }: Mirror): Line[] {
+function renderApps({ apps }: Mirror): StyledLine[] {
   if (apps.size === 0) return []
   const rank = (state: string): number => (state === 'failed' ? 0 : state === 'waiting' ? 1 : 2)
   const sorted = [...apps.values()].sort((a, b) => rank(a.state) - rank(b.state) || compareStrings(a.key, b.key))
@@ -270,7 +270,7 @@ function renderApps({ apps }: Mirror): Line[] {
   )
 }
 
-function renderSuspicions({ rumours, at }: Mirror): Line[] {
+function renderSuspicions({ rumours, at }: Mirror): StyledLine[] {
   const standing = [...rumours.values()].filter(({ stands, verdict }) => stands && verdict !== 'alive')
   if (standing.length === 0) return []
   return renderTable(
@@ -292,7 +292,7 @@ const activityStyles: Readonly<Record<string, TextStyle>> = {
 }
 
 /** Renders the latest activity, with the newest entry at the bottom. */
-function renderActivity(activity: readonly ActivityEntry[], rows: number): Line[] {
+function renderActivity(activity: readonly ActivityEntry[], rows: number): StyledLine[] {
   if (rows < 2) return []
   const last = activity.slice(-Math.max(0, rows - 2))
   return [

@@ -18,13 +18,13 @@ const sgrCodes: Readonly<Record<TextStyle, string>> = {
 }
 
 /** A piece of text and its style. */
-export interface Span {
+export interface StyledText {
   readonly text: string
   readonly look?: TextStyle
 }
 
 /** One line on the screen. */
-export type Line = readonly Span[]
+export type StyledLine = readonly StyledText[]
 
 /** Characters that are invisible or change the text direction. They could make two different names look the same. */
 const misleadingCharacters = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
@@ -64,7 +64,7 @@ export function fitToWidth(text: string, width: number, align: 'left' | 'right' 
 }
 
 /** Renders a line as a string, truncated to the terminal's width. */
-export function renderLine(line: Line, columns: number, hasColours: boolean): string {
+export function renderLine(line: StyledLine, columns: number, hasColours: boolean): string {
   let drawn = ''
   let left = columns
   for (const { text, look = 'usual' } of line) {
@@ -84,9 +84,9 @@ export interface Column {
 }
 
 /** Formats a table. Each column is as wide as its longest cell. */
-export function renderTable(columns: readonly Column[], rows: readonly (readonly Span[])[]): Line[] {
+export function renderTable(columns: readonly Column[], rows: readonly (readonly StyledText[])[]): StyledLine[] {
   const titles = columns.map(({ title }) => ({ text: title, look: 'dim' as const }))
-  const lines: readonly (readonly Span[])[] = [titles, ...rows]
+  const lines: readonly (readonly StyledText[])[] = [titles, ...rows]
   const widths = columns.map((_, i) => lines.reduce((max, line) => Math.max(max, displayWidth(line[i]?.text ?? '')), 0))
   return lines.map((line) =>
     columns.map(({ align }, i) => {

@@ -1,5 +1,5 @@
 import type { ReadStream, WriteStream } from 'node:tty'
-import { renderLine, type Line } from './style.js'
+import { renderLine, type StyledLine } from './style.js'
 
 const csiPrefix = '\u001b['
 /** Switches to the alternate screen, hides the cursor and disables line wrapping. */
@@ -40,10 +40,10 @@ export type KeyAction = 'quit' | 'pause' | 'down' | 'up' | 'pageDown' | 'pageUp'
 export class Terminal {
   readonly #input: ReadStream
   readonly #output: WriteStream
-  readonly #hasColours: boolean
+  readonly #hasColors: boolean
   #isOpen = false
   /** The lines to draw once the previous write has drained. */
-  #pendingLines: readonly Line[] | undefined
+  #pendingLines: readonly StyledLine[] | undefined
   #isWaitingForDrain = false
   readonly #onKey: (key: KeyAction) => void
   readonly #onResize: () => void
@@ -64,7 +64,7 @@ export class Terminal {
   ) {
     this.#input = input
     this.#output = output
-    this.#hasColours = hasColours
+    this.#hasColors = hasColours
     this.#onKey = key
     this.#onResize = resized
   }
@@ -94,14 +94,14 @@ export class Terminal {
   }
 
   /** Replaces the screen's content. If the terminal is slow, intermediate frames are skipped. */
-  show(lines: readonly Line[]): void {
+  show(lines: readonly StyledLine[]): void {
     if (!this.#isOpen) return
     if (this.#isWaitingForDrain) {
       this.#pendingLines = lines
       return
     }
     const { columns, rows } = this.#output
-    const drawn = lines.slice(0, rows).map((line) => `${renderLine(line, columns, this.#hasColours)}${csiPrefix}K`)
+    const drawn = lines.slice(0, rows).map((line) => `${renderLine(line, columns, this.#hasColors)}${csiPrefix}K`)
     this.#isWaitingForDrain = !this.#output.write(`${csiPrefix}H${drawn.join('\r\n')}${csiPrefix}J`)
     if (this.#isWaitingForDrain) this.#output.once('drain', () => this.#onDrain())
   }

@@ -5,7 +5,7 @@ import type { PeerCommandOptions } from '../common/peer-command.js'
 import { print, printJSON } from '../common/output.js'
 import { FeedConnection } from './feed.js'
 import { renderScreen } from './screen.js'
-import { renderLine, type Span } from './style.js'
+import { renderLine, type StyledText } from './style.js'
 import { type KeyAction, Terminal } from './terminal.js'
 
 /** Maximum number of activity entries kept for display. */
@@ -17,7 +17,7 @@ const redrawIntervalMs = 1_000
 const maxColumns = 10_000
 
 /** Prints the state of a cluster once. */
-export async function showOnce(address: PeerAddress, options: PeerCommandOptions): Promise<void> {
+export async function printClusterOnce(address: PeerAddress, options: PeerCommandOptions): Promise<void> {
   const mirror = await new Promise<Mirror>((resolve, reject) => {
     const feed = new FeedConnection(address, options, {
       message: (message) => {
@@ -50,7 +50,7 @@ export class LiveView {
   readonly #mirror = new Mirror()
   #activity: ActivityEntry[] = []
   #feed: FeedConnection | undefined
-  #connectionStatus: Span = { text: 'connecting', look: 'warn' }
+  #connectionStatus: StyledText = { text: 'connecting', look: 'warn' }
   #isPaused = false
   #scrollOffset = 0
   #reconnectTimer: NodeJS.Timeout | undefined
@@ -126,7 +126,7 @@ export class LiveView {
   }
 
   #draw(): void {
-    const note: Span = this.#isPaused
+    const note: StyledText = this.#isPaused
       ? { text: 'paused; press space to continue', look: 'warn' }
       : this.#connectionStatus
     const scene = { mirror: this.#mirror, activity: this.#activity, note, scrollOffset: this.#scrollOffset }

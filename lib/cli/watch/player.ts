@@ -1,14 +1,14 @@
 import type { Film } from '../../../simulation/watch/film.js'
 import { PlaybackTiming, playbackMs } from '../../../simulation/watch/playback-timing.js'
-import { renderLine, type Line } from '../top/style.js'
+import { renderLine, type StyledLine } from '../top/style.js'
 import { Terminal } from '../top/terminal.js'
 import { renderFrame, renderHeading } from './screen.js'
 
 /** Interval between frames on a terminal. */
 const frameIntervalMs = 50
 /** The number and size of the frames that are printed when the output is not a terminal. */
-const printedFrames = 4
-const printedSize = { columns: 80, rows: 40 }
+const stillFrameCount = 4
+const stillFrameSize = { columns: 80, rows: 40 }
 const progressColumns = 30
 
 const quitSignals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
@@ -21,8 +21,8 @@ export async function play(film: Film, input: NodeJS.ReadStream, output: NodeJS.
   const isTerminal = output.isTTY && output.columns > 0 && process.env['TERM'] !== 'dumb'
   const hasColours = isTerminal && !process.env['NO_COLOR']
   if (isTerminal) await animate(film, input, output, hasColours)
-  const columns = isTerminal ? output.columns : printedSize.columns
-  for (const line of renderStillFrames(film, isTerminal ? 1 : printedFrames, columns)) {
+  const columns = isTerminal ? output.columns : stillFrameSize.columns
+  for (const line of renderStillFrames(film, isTerminal ? 1 : stillFrameCount, columns)) {
     output.write(`${renderLine(line, columns, hasColours)}\n`)
   }
 }
@@ -31,14 +31,14 @@ export async function play(film: Film, input: NodeJS.ReadStream, output: NodeJS.
  * Renders up to `count` still frames of a recorded simulation, ending with its final state. Each frame shows the
  * captions that are new since the previous frame.
  */
-function renderStillFrames(film: Film, count: number, columns: number): Line[] {
+function renderStillFrames(film: Film, count: number, columns: number): StyledLine[] {
   const lines = renderHeading(film)
   let firstCaption = 0
   for (let frame = 1; frame <= count; frame++) {
     const caption = Math.ceil((frame * film.captions.length) / count) - 1
     if (caption < firstCaption) continue
     const atMs = film.captions[caption]?.atMs ?? 0
-    lines.push(...renderFrame({ film, atMs, caption, firstCaption, columns, rows: printedSize.rows }))
+    lines.push(...renderFrame({ film, atMs, caption, firstCaption, columns, rows: stillFrameSize.rows }))
     firstCaption = caption + 1
   }
   return [...lines, []]
@@ -60,9 +60,9 @@ async function animate(
   const show = (): void => {
     const heading = renderHeading(film)
     const rows = Math.max(1, output.rows - heading.length - 1)
-    const [atMs, caption] = [timing.virtualAt(realMs), timing.captionAt(realMs)]
+    const [atMs, caption] = [timing.toVirtualMs(realMs), timing.captionAt(realMs)]
     const lines = renderFrame({ film, atMs, caption, firstCaption: 0, columns: output.columns, rows })
-    const gap = Array.from({ length: rows - lines.length }, (): Line => [])
+    const gap = Array.from({ length: rows - lines.length }, (): StyledLine => [])
     terminal.show([...heading, ...lines, ...gap, renderFooter(realMs, isPaused)])
   }
   const terminal = new Terminal(input, output, hasColours, {
@@ -93,7 +93,7 @@ async function animate(
   }
 }
 
-function renderFooter(realMs: number, isPaused: boolean): Line {
+function renderFooter(realMs: number, isPaused: boolean): StyledLine {
   const done = Math.round((realMs / playbackMs) * progressColumns)
   return [
     { text: ` ${'━'.repeat(done)}`, look: 'info' },

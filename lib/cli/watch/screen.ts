@@ -6,7 +6,7 @@ import {
   type CellState,
   type Film,
 } from '../../../simulation/watch/film.js'
-import type { Line, Span } from '../top/style.js'
+import type { StyledLine, StyledText } from '../top/style.js'
 
 /** A moment in a recorded simulation, and the size of the screen to render it on. */
 export interface FrameSpec {
@@ -23,18 +23,18 @@ export interface FrameSpec {
 const minCaptionRows = 2
 /** Maximum number of cells per row when the cells are labeled with peer numbers. */
 const maxNumberedCellsPerRow = 10
-const timeColumns = 10
-const legendColumns = 26
-const gaugeColumns = 39
-const barColumns = 14
+const timestampWidth = 10
+const legendWidth = 26
+const gaugeWidth = 39
+const barWidth = 14
 
 /** Renders the two heading lines shown above every frame. */
-export function renderHeading({ title, subtitle }: Film): Line[] {
+export function renderHeading({ title, subtitle }: Film): StyledLine[] {
   return [[{ text: ` ${title}`, look: 'title' }], [{ text: ` ${subtitle}`, look: 'dim' }]]
 }
 
 /** Renders a frame: the peer grid, the legend, the gauges, and as many captions as fit. */
-export function renderFrame(frame: FrameSpec): Line[] {
+export function renderFrame(frame: FrameSpec): StyledLine[] {
   const { film, atMs, columns, rows } = frame
   const states = statesAt(film, atMs)
   const key = [...wrapPieces(renderLegend(film, states), columns), ...wrapPieces(renderGauges(frame), columns), []]
@@ -51,14 +51,18 @@ export function renderFrame(frame: FrameSpec): Line[] {
  * Renders the grid of peers in the most spacious layout that fits. In order of preference, cells are numbered, spaced
  * apart, packed densely, or shared by several peers.
  */
-function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonly CellState[], rows: number): Line[] {
+function renderGrid(
+  { film, atMs, caption, columns }: FrameSpec,
+  states: readonly CellState[],
+  rows: number,
+): StyledLine[] {
   const about = film.captions[caption]?.about ?? []
   const digits = String(states.length - 1).length
-  const cellOf = (peer: number): Span => {
+  const cellOf = (peer: number): StyledText => {
     const { glyph, tone } = states[peer] as CellState
     return { text: glyph, look: tone }
   }
-  const numbered = (peer: number): Span[] => {
+  const numbered = (peer: number): StyledText[] => {
     const isNamed = about.includes(peer)
     const number = `${peer}${isNamed ? ']' : ''}`.padEnd(digits + 2)
     const look = isNamed ? 'title' : 'dim'
@@ -83,7 +87,7 @@ function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonl
     const shown = splitIntoChunks(group, peersPerCell).map((peers) =>
       peers.reduce((a, b) => (countOf(b) < countOf(a) ? b : a)),
     )
-    return splitIntoChunks(shown, cellsPerRow).map((peers): Line => peers.flatMap(draw))
+    return splitIntoChunks(shown, cellsPerRow).map((peers): StyledLine => peers.flatMap(draw))
   })
   const isCut = atMs < (film.healedMs ?? 0)
   const rule = (isCut ? ' ══ network cut ' : ' ·· healed ').padEnd(Math.min(room, 70), isCut ? '═' : '·')
@@ -96,33 +100,33 @@ function splitIntoChunks<T>(items: readonly T[], size: number): T[][] {
 }
 
 /** Renders each state with the number of peers in that state. */
-function renderLegend(film: Film, states: readonly CellState[]): Line[] {
+function renderLegend(film: Film, states: readonly CellState[]): StyledLine[] {
   return film.states.map((state) => {
     const count = states.filter((each) => each === state).length
     return [
       { text: ` ${state.glyph}`, look: state.tone },
-      { text: ` ${state.label}: ${count}`.padEnd(legendColumns - 2) },
+      { text: ` ${state.label}: ${count}`.padEnd(legendWidth - 2) },
     ]
   })
 }
 
-function renderGauges({ film, atMs }: FrameSpec): Line[] {
+function renderGauges({ film, atMs }: FrameSpec): StyledLine[] {
   return film.gauges.map((gauge) => {
     const value = valueAt(gauge, atMs)
-    const filled = Math.floor(Math.min(1, value / gauge.max) * barColumns)
+    const filled = Math.floor(Math.min(1, value / gauge.max) * barWidth)
     const label = ` ${gauge.label}`.padEnd(17)
     return [
       { text: label },
       { text: '█'.repeat(filled), look: 'info' },
-      { text: '░'.repeat(barColumns - filled), look: 'dim' },
-      { text: ` ${formatReading(gauge, value)}`.padEnd(gaugeColumns - label.length - barColumns) },
+      { text: '░'.repeat(barWidth - filled), look: 'dim' },
+      { text: ` ${formatReading(gauge, value)}`.padEnd(gaugeWidth - label.length - barWidth) },
     ]
   })
 }
 
 /** Wraps words or other unbreakable pieces of text into lines, putting as many on each line as fit. */
-function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
-  const lines: Span[][] = []
+function wrapPieces(pieces: readonly StyledLine[], columns: number): StyledLine[] {
+  const lines: StyledText[][] = []
   let left = 0
   for (const piece of pieces) {
     const width = piece.reduce((sum, { text }) => sum + text.length, 0)
@@ -142,13 +146,13 @@ function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
  * Renders the captions, each with a timestamp. Earlier captions show the time at which they started, whereas the
  * current one shows the current simulation time.
  */
-function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpec): Line[][] {
+function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpec): StyledLine[][] {
   return film.captions.slice(firstCaption, caption + 1).map(({ text, atMs: startMs }, i, { length }) => {
     const isCurrent = i === length - 1
     const look = isCurrent ? 'title' : 'dim'
-    const time = `${formatTime(isCurrent ? atMs : startMs).padStart(timeColumns - 1)} ${isCurrent ? '>' : ' '}`
-    const words = text.split(' ').map((word): Line => [{ text: ` ${word}` }])
-    return wrapPieces(words, columns - 1 - time.length).map((line, row): Line => {
+    const time = `${formatTime(isCurrent ? atMs : startMs).padStart(timestampWidth - 1)} ${isCurrent ? '>' : ' '}`
+    const words = text.split(' ').map((word): StyledLine => [{ text: ` ${word}` }])
+    return wrapPieces(words, columns - 1 - time.length).map((line, row): StyledLine => {
       const head = row === 0 ? time : ' '.repeat(time.length)
       return [{ text: head + line.map((word) => word.text).join(''), look }]
     })
@@ -156,7 +160,7 @@ function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpe
 }
 
 /** Returns the lines of the current caption, preceded by as many complete earlier captions as fit. */
-function fitCaptions(captions: readonly Line[][], rows: number): Line[] {
+function fitCaptions(captions: readonly StyledLine[][], rows: number): StyledLine[] {
   const first = captions.findIndex((_, i) => captions.slice(i).flat().length <= rows)
   return captions.slice(first < 0 ? -1 : first).flat()
 }

@@ -20,8 +20,8 @@ export class Semaphore {
    * The waiters, as a two-stack queue in which the oldest is last in `#outbox`. Bounded by the number of concurrent
    * callers.
    */
-  #outbox: Waiter[] = []
-  readonly #inbox: Waiter[] = []
+  #dequeueStack: Waiter[] = []
+  readonly #enqueueStack: Waiter[] = []
 
   constructor({ maxHolders = Infinity, maxWeight = Infinity }: { maxHolders?: number; maxWeight?: number }) {
     this.#maxHolders = maxHolders
@@ -50,7 +50,7 @@ export class Semaphore {
   acquire(weight: number): Promise<void> | undefined {
     if (this.#isFull) {
       const admission = deferred()
-      this.#inbox.push({ weight, admission })
+      this.#enqueueStack.push({ weight, admission })
       return admission.promise
     }
     this.#holders++
@@ -62,8 +62,8 @@ export class Semaphore {
     this.#holders--
     this.#weight -= weight
     while (!this.#isFull) {
-      if (this.#outbox.length === 0) this.#outbox = this.#inbox.splice(0).reverse()
-      const next = this.#outbox.pop()
+      if (this.#dequeueStack.length === 0) this.#dequeueStack = this.#enqueueStack.splice(0).reverse()
+      const next = this.#dequeueStack.pop()
       if (next === undefined) return
       void this.acquire(next.weight)
       next.admission.resolve()
@@ -72,7 +72,8 @@ export class Semaphore {
 
   /** Rejects all waiting callers. Current holders aren't affected. */
   rejectWaiting(error: unknown): void {
-    for (const { admission } of [...this.#outbox.splice(0), ...this.#inbox.splice(0)]) admission.reject(error)
+    for (const { admission } of [...this.#dequeueStack.splice(0), ...this.#enqueueStack.splice(0)])
+      admission.reject(error)
   }
 
   get #isFull(): boolean {

@@ -11,7 +11,7 @@ export class StepSequence {
   readonly ended: Promise<void>
   readonly #steps: SequenceStep[]
   readonly #finalStep: () => Promise<unknown>
-  readonly #waitsEnded = deferred()
+  readonly #doneWaiting = deferred()
   readonly #cleanups: (() => void)[] = []
   #isDoneWaiting = false
   #result: Promise<unknown> | undefined
@@ -22,7 +22,7 @@ export class StepSequence {
     // Run outside the caller's async context. If a service handler started the sequence, the steps would otherwise be
     // aborted along with that handler.
     void outsideRequest(() => this.#run()).finally(() => this.fastForward())
-    this.ended = awaited(clock, this.#waitsEnded.promise).then(async () => {
+    this.ended = awaited(clock, this.#doneWaiting.promise).then(async () => {
       this.fastForward()
       await this.#result
     })
@@ -40,7 +40,7 @@ export class StepSequence {
     for (const step of this.#steps.splice(0)) void Promise.allSettled(step() ?? [])
     for (const cleanup of this.#cleanups) cleanup()
     this.#result = this.#finalStep()
-    this.#waitsEnded.resolve()
+    this.#doneWaiting.resolve()
   }
 
   /** Calls `cleanup` when the sequence stops waiting. */

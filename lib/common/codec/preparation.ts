@@ -15,7 +15,7 @@ const maxPathLength = 4 * maxDepth
  */
 const maxExcessBytes = 1 << 16
 /** Nested objects are cached only once the whole value has reached this size, so that small values have no overhead. */
-const cacheFromBytes = 4_096
+const minValueBytesForCache = 4_096
 /** A nested object smaller than this isn't cached unless it had to be converted, because it is quick to check again. */
 const minCachedPartBytes = 256
 const maxCachedParts = 1 << 16
@@ -106,7 +106,7 @@ class ValuePreparer {
     const before = this.#minEncodedBytes
     const prepared = this.#prepareCompound(value, depth)
     const bytes = this.#minEncodedBytes - before
-    if (this.#minEncodedBytes >= cacheFromBytes && (bytes >= minCachedPartBytes || prepared !== value)) {
+    if (this.#minEncodedBytes >= minValueBytesForCache && (bytes >= minCachedPartBytes || prepared !== value)) {
       this.#preparedCache ??= new Map()
       if (this.#preparedCache.size === maxCachedParts) this.#preparedCache.clear()
       this.#preparedCache.set(value, { prepared, bytes, depth })

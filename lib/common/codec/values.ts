@@ -2,7 +2,7 @@ import { addExtension, Packr, RESERVE_START_SPACE, RESET_BUFFER_MODE } from 'msg
 import { type BorrowedBytes, asTransientBytes, ScratchMemoryLender } from '../pure/borrowed.js'
 import { checks } from '../pure/checks.js'
 import { TelepathineError } from '../errors.js'
-import { crossings, thresholds } from '../pure/thresholds.js'
+import { thresholdHits, thresholds } from '../pure/thresholds.js'
 import { MapEntries, prepare, tooLargeError } from './preparation.js'
 import { extensionTypes, type BomString, stringContentOffset, validateMessagePack } from './validation.js'
 
@@ -70,8 +70,8 @@ export function encodeValue(value: unknown, maxBytes: number, headBytes = 0): Bo
  */
 const maxFastStringLength = 4_096
 const stringOffset = maxReservedBytes + 3
-const stringMemory = new ArrayBuffer(stringOffset + 3 * maxFastStringLength)
-const stringScratch = Buffer.from(stringMemory)
+const stringArrayBuffer = new ArrayBuffer(stringOffset + 3 * maxFastStringLength)
+const stringScratch = Buffer.from(stringArrayBuffer)
 
 /** A fast path for short strings. It produces the same bytes as the MessagePack encoder, in a third of the time. */
 function packString(text: string, maxBytes: number, headBytes: number): BorrowedBytes {
@@ -83,7 +83,7 @@ function packString(text: string, maxBytes: number, headBytes: number): Borrowed
   stringScratch[stringOffset - 2] = size >> 8
   stringScratch[stringOffset - 1] = size
   stringScratch[start] = size < 0x20 ? 0xa0 | size : size < 0x100 ? 0xd9 : 0xda
-  return lendEncoderBytes(new Uint8Array(stringMemory, start - headBytes, headBytes + bytes))
+  return lendEncoderBytes(new Uint8Array(stringArrayBuffer, start - headBytes, headBytes + bytes))
 }
 
 /** A value that {@link encodeFields} can encode without preparation. */
@@ -103,7 +103,7 @@ function pack(value: unknown, maxBytes: number, headBytes: number): BorrowedByte
   const bytes = isLongHead ? Buffer.concat([Buffer.alloc(headBytes), packed]) : packed
   const isReleased = packed.buffer.byteLength > thresholds.maxScratchBytes
   if (isReleased) {
-    crossings.maxScratchBytes++
+    thresholdHits.maxScratchBytes++
     packr.useBuffer(Buffer.allocUnsafeSlow(8_192))
   }
   if (bytes.length - headBytes > maxBytes) throw tooLargeError(bytes.length - headBytes, maxBytes)
@@ -111,17 +111,17 @@ function pack(value: unknown, maxBytes: number, headBytes: number): BorrowedByte
 }
 
 const lender = new ScratchMemoryLender()
-let isLoanEndScheduled = false
+let isInvalidationScheduled = false
 
 /**
  * Returns a view of the encoder's buffer as borrowed bytes. In self-check mode, the view is also invalidated in the
  * next microtask, because any other code may have reused the encoder by then.
  */
 function lendEncoderBytes(bytes: Uint8Array): BorrowedBytes {
-  if (checks.isOn && !isLoanEndScheduled) {
-    isLoanEndScheduled = true
+  if (checks.isOn && !isInvalidationScheduled) {
+    isInvalidationScheduled = true
     void Promise.resolve().then(() => {
-      isLoanEndScheduled = false
+      isInvalidationScheduled = false
       return lender.end()
     })
   }
@@ -135,7 +135,8 @@ function lendEncoderBytes(bytes: Uint8Array): BorrowedBytes {
 export function toOwnedBytes(borrowed: BorrowedBytes): Uint8Array {
   const bytes = asTransientBytes(borrowed)
   const { buffer } = bytes
-  const isReleased = buffer !== stringMemory && buffer.byteLength > thresholds.maxScratchBytes && !lender.hasLent(bytes)
+  const isReleased =
+    buffer !== stringArrayBuffer && buffer.byteLength > thresholds.maxScratchBytes && !lender.isFromLastLend(bytes)
   return isReleased ? bytes : Buffer.from(bytes)
 }
 
@@ -149,7 +150,7 @@ export function decodeValue(bytes: BorrowedBytes, start = 0, end: number = bytes
 }
 
 /** A faster {@link decodeValue} that returns buffers as views of `bytes`, which must not be modified afterward. */
-export function decodeViews(bytes: Uint8Array): unknown {
+export function decodeWithoutCopying(bytes: Uint8Array): unknown {
   return unpack(viewPackr, bytes, 0, bytes.length)
 }
 

@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import { resolve } from 'node:path'
 import { escapeControls } from '../escapes.js'
 import { redactRegistered, redactValue } from '../secrets.js'
-import { type Report, reportToAll } from '../warnings.js'
+import { type Report, reportToAllPeers } from '../warnings.js'
 import { trimAndUnquote } from './text-files.js'
 
 /**
@@ -53,7 +53,7 @@ export function getPathWarning(setting: string, written: string, path = written)
 /** Reports the result of {@link getPathWarning} to all peers, once for each setting and directory. */
 export function warnIfSuspiciousPath(setting: string, written: string, path = written): void {
   const warning = getUnreportedPathWarning(setting, written, path)
-  if (warning !== undefined) reportToAll(warning)
+  if (warning !== undefined) reportToAllPeers(warning)
 }
 
 /** Like {@link getPathWarning}, but skips a path that was passed to {@link markPathReported}. */

@@ -46,7 +46,7 @@ export class ScratchMemoryLender {
   }
 
   /** Whether `bytes` is part of the copy that was last handed out, which `end` will overwrite. */
-  hasLent(bytes: Uint8Array): boolean {
+  isFromLastLend(bytes: Uint8Array): boolean {
     return bytes.buffer === this.#lentCopy?.buffer
   }
 

@@ -14,7 +14,7 @@ export function assert(holds: boolean, invariant: string): asserts holds {
 }
 
 /** A data structure that can verify its own invariants in self-check mode. */
-export interface CheckedTable {
+export interface SelfChecking {
   changesUntilCheck: number
   /**
    * Verifies all invariants without modifying anything.
@@ -28,6 +28,6 @@ export interface CheckedTable {
  * Call this after each complete change to a data structure. In self-check mode, it verifies the invariants. Larger
  * structures are verified less often, so that the amortized cost per change is constant.
  */
-export function checkAfterChange(table: CheckedTable): void {
+export function checkAfterChange(table: SelfChecking): void {
   if (checks.isOn && --table.changesUntilCheck < 0) table.changesUntilCheck = table.check()
 }

@@ -1,4 +1,4 @@
-import { crossings, thresholds } from './thresholds.js'
+import { thresholdHits, thresholds } from './thresholds.js'
 
 /**
  * A long-running task, written as a generator so that it can be paused. It yields after each step, which costs about as
@@ -79,16 +79,16 @@ export class Slices {
 
   #runSteps(): void {
     for (let task = this.#firstTask; task !== undefined; task = this.#firstTask) {
-      if (this.#stepsLeft <= 0) return void crossings.sliceSteps++
+      if (this.#stepsLeft <= 0) return void thresholdHits.sliceSteps++
       const { work } = task
-      const before = chargedSteps()
+      const before = getTotalStepCost()
       if (typeof work === 'function') {
         this.#stepsLeft--
         this.#remove(task)
         work()
       } else if (work.next().done === true) this.#remove(task)
       else this.#stepsLeft--
-      this.#stepsLeft -= chargedSteps() - before
+      this.#stepsLeft -= getTotalStepCost() - before
     }
   }
 
@@ -104,26 +104,26 @@ export class Slices {
 
 /** Processing a key costs one additional step of a time slice per this many bytes. */
 export const keyBytesPerStep = 256
-let totalChargedSteps = 0
+let totalStepCost = 0
 
 /** Counts the current step as `steps` additional steps, so that expensive work uses up its time slice sooner. */
-export function chargeSteps(steps: number): void {
-  totalChargedSteps += steps
+export function addStepCost(steps: number): void {
+  totalStepCost += steps
 }
 
 /**
  * Charges extra steps for reading or writing a long key, so that a time slice with many of them doesn't block the event
  * loop.
  */
-export function chargeKey(bytes: number): void {
-  if (bytes >= keyBytesPerStep) chargeSteps(Math.floor(bytes / keyBytesPerStep))
+export function addKeyCost(bytes: number): void {
+  if (bytes >= keyBytesPerStep) addStepCost(Math.floor(bytes / keyBytesPerStep))
 }
 
 /**
  * Returns the total passed to {@link chargeSteps} in this process. Only the difference between two calls is meaningful.
  */
-export function chargedSteps(): number {
-  return totalChargedSteps
+export function getTotalStepCost(): number {
+  return totalStepCost
 }
 
 /** Runs all remaining steps synchronously. */

@@ -156,7 +156,7 @@ export const thresholds = {
 export type Threshold = keyof typeof thresholds
 
 /** How often each threshold has taken effect in this process. */
-export const crossings = Object.fromEntries(Object.keys(thresholds).map((name) => [name, 0])) as Record<
+export const thresholdHits = Object.fromEntries(Object.keys(thresholds).map((name) => [name, 0])) as Record<
   Threshold,
   number
 >

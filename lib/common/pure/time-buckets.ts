@@ -2,17 +2,17 @@ import { assert } from './checks.js'
 
 /** An item in {@link TimeBuckets}, with its linked list pointers. Both are undefined while it isn't in a bucket. */
 export interface TimeBucketItem {
-  previousTimed: TimeBucketItem | undefined
-  nextTimed: TimeBucketItem | undefined
+  previousInBucket: TimeBucketItem | undefined
+  nextInBucket: TimeBucketItem | undefined
 }
 
 /** A bucket and its items form a circular linked list, in insertion order. */
 class Bucket implements TimeBucketItem {
-  previousTimed: TimeBucketItem = this
-  nextTimed: TimeBucketItem = this
+  previousInBucket: TimeBucketItem = this
+  nextInBucket: TimeBucketItem = this
   readonly number: number
   /** The bucket's index in the heap. */
-  at = 0
+  heapIndex = 0
 
   constructor(number: number) {
     this.number = number
@@ -49,37 +49,37 @@ export class TimeBuckets<T extends TimeBucketItem> {
 
   /** The oldest item of the first bucket. */
   get first(): T | undefined {
-    return this.#firstBucket()?.nextTimed as T | undefined
+    return this.#firstBucket()?.nextInBucket as T | undefined
   }
 
   /** Adds an item to the bucket for `time`, which must be finite. The item must not already be in a bucket. */
   add(item: T, time: number): void {
     const number = Math.ceil(time / this.#widthMs)
     const bucket = this.#lastUsedBucket?.number === number ? this.#lastUsedBucket : this.#selectBucket(number)
-    const last = bucket.previousTimed
-    item.previousTimed = last
-    item.nextTimed = bucket
-    last.nextTimed = item
-    bucket.previousTimed = item
+    const last = bucket.previousInBucket
+    item.previousInBucket = last
+    item.nextInBucket = bucket
+    last.nextInBucket = item
+    bucket.previousInBucket = item
   }
 
   /** Removes an item. Does nothing if it isn't in a bucket. */
   remove(item: T): void {
-    const { previousTimed: previous, nextTimed: next } = item
+    const { previousInBucket: previous, nextInBucket: next } = item
     if (previous === undefined || next === undefined) return
-    previous.nextTimed = next
-    next.previousTimed = previous
-    item.previousTimed = item.nextTimed = undefined
+    previous.nextInBucket = next
+    next.previousInBucket = previous
+    item.previousInBucket = item.nextInBucket = undefined
     if (previous === next && next !== this.#lastUsedBucket) this.#removeBucket(next as Bucket)
   }
 
   /** Visits the items in the bucket of `time` and in all earlier buckets. `visit` must not add or remove items. */
-  visitUntil(time: number, visit: (item: T) => void): void {
+  forEachUpTo(time: number, visit: (item: T) => void): void {
     const last = Math.ceil(time / this.#widthMs)
     const descend = (at: number): void => {
       const bucket = this.#heap[at]
       if (bucket === undefined || bucket.number > last) return
-      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as TimeBucketItem) visit(item as T)
+      for (let item = bucket.nextInBucket; item !== bucket; item = item.nextInBucket as TimeBucketItem) visit(item as T)
       descend(2 * at + 1)
       descend(2 * at + 2)
     }
@@ -90,11 +90,14 @@ export class TimeBuckets<T extends TimeBucketItem> {
   check(): number {
     let held = 0
     for (const [at, bucket] of this.#heap.entries()) {
-      assert(this.#buckets.get(bucket.number) === bucket && bucket.at === at, 'each bucket is found by its number')
+      assert(
+        this.#buckets.get(bucket.number) === bucket && bucket.heapIndex === at,
+        'each bucket is found by its number',
+      )
       assert(at === 0 || (this.#heap[(at - 1) >> 1] as Bucket).number < bucket.number, 'the buckets form a heap')
-      assert(bucket.nextTimed !== bucket || bucket === this.#lastUsedBucket, 'only the latest bucket is empty')
-      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as TimeBucketItem, held++) {
-        const isLinked = item.nextTimed?.previousTimed === item && item.previousTimed?.nextTimed === item
+      assert(bucket.nextInBucket !== bucket || bucket === this.#lastUsedBucket, 'only the latest bucket is empty')
+      for (let item = bucket.nextInBucket; item !== bucket; item = item.nextInBucket as TimeBucketItem, held++) {
+        const isLinked = item.nextInBucket?.previousInBucket === item && item.previousInBucket?.nextInBucket === item
         assert(isLinked, 'the timers of a bucket form a ring')
       }
     }
@@ -103,12 +106,12 @@ export class TimeBuckets<T extends TimeBucketItem> {
   }
 
   #firstBucket(): Bucket | undefined {
-    this.#dropLatestIfEmpty()
+    this.#removeLastUsedIfEmpty()
     return this.#heap[0]
   }
 
   #selectBucket(number: number): Bucket {
-    this.#dropLatestIfEmpty()
+    this.#removeLastUsedIfEmpty()
     let bucket = this.#buckets.get(number)
     if (bucket === undefined) {
       this.#buckets.set(number, (bucket = new Bucket(number)))
@@ -117,9 +120,9 @@ export class TimeBuckets<T extends TimeBucketItem> {
     return (this.#lastUsedBucket = bucket)
   }
 
-  #dropLatestIfEmpty(): void {
+  #removeLastUsedIfEmpty(): void {
     const latest = this.#lastUsedBucket
-    if (latest === undefined || latest.nextTimed !== latest) return
+    if (latest === undefined || latest.nextInBucket !== latest) return
     this.#lastUsedBucket = undefined
     this.#removeBucket(latest)
   }
@@ -127,7 +130,7 @@ export class TimeBuckets<T extends TimeBucketItem> {
   #removeBucket(bucket: Bucket): void {
     this.#buckets.delete(bucket.number)
     const last = this.#heap.pop() as Bucket
-    if (last !== bucket) this.#siftIntoHeap(last, bucket.at)
+    if (last !== bucket) this.#siftIntoHeap(last, bucket.heapIndex)
   }
 
   /** Inserts a bucket into the heap at index `free`, sifting it up or down as needed. */
@@ -141,10 +144,10 @@ export class TimeBuckets<T extends TimeBucketItem> {
         other = left !== undefined && right !== undefined && right.number < left.number ? right : left
         if (other === undefined || other.number > bucket.number) break
       }
-      const next = other.at
-      heap[(other.at = at)] = other
+      const next = other.heapIndex
+      heap[(other.heapIndex = at)] = other
       at = next
     }
-    heap[(bucket.at = at)] = bucket
+    heap[(bucket.heapIndex = at)] = bucket
   }
 }

@@ -62,7 +62,7 @@ export function setLongTimeout(clock: Pick<Clock, 'after'>, ms: number, run: () 
 }
 
 /** If a custom clock hasn't advanced for this long, it is assumed to be driven by a test that is now waiting. */
-const frozenClockMs = 250
+const frozenClockTimeoutMs = 250
 
 /**
  * Wraps a promise that depends on a clock's timers, so that awaiting it can't hang under a virtual clock. The simulator
@@ -81,7 +81,7 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
     const timer = setInterval(() => {
       if (clock.now() === last) end()
       last = clock.now()
-    }, frozenClockMs)
+    }, frozenClockTimeoutMs)
     void promise.then(end)
   })
 }

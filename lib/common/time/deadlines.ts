@@ -5,8 +5,8 @@ import { type Clock, maxTimerDelayMs } from './clock.js'
 export interface DeadlineItem {
   /** The item's deadline on the clock passed to {@link Deadlines}, or Infinity if it has none. */
   readonly dueAt: number
-  previousTimed: DeadlineItem | undefined
-  nextTimed: DeadlineItem | undefined
+  previousInBucket: DeadlineItem | undefined
+  nextInBucket: DeadlineItem | undefined
 }
 
 /**
@@ -32,7 +32,7 @@ export class Deadlines<T extends DeadlineItem> {
 
   /** Adds an item. Does nothing if it has already been added or has no deadline. */
   add(item: T): void {
-    if (item.dueAt === Infinity || item.nextTimed !== undefined) return
+    if (item.dueAt === Infinity || item.nextInBucket !== undefined) return
     this.#items.add(item, item.dueAt)
     if (item.dueAt < this.#wakeAt) this.#scheduleTimer(item.dueAt)
   }
@@ -56,21 +56,21 @@ export class Deadlines<T extends DeadlineItem> {
     this.#cancelTimer = this.#clock.after(delayMs, () => {
       this.#wakeAt = Infinity
       this.#cancelTimer = undefined
-      this.#reportDue(this.#clock.now())
+      this.#handleDueItems(this.#clock.now())
       const next = this.#earliestDeadline()
       if (next < this.#wakeAt) this.#scheduleTimer(next)
     })
   }
 
-  #reportDue(now: number): void {
+  #handleDueItems(now: number): void {
     const due: T[] = []
-    this.#items.visitUntil(now, (item) => {
+    this.#items.forEachUpTo(now, (item) => {
       if (item.dueAt <= now) due.push(item)
     })
     due.sort((a, b) => a.dueAt - b.dueAt)
     for (const item of due) {
       // The callback for an earlier item may have removed this one.
-      if (item.nextTimed === undefined) continue
+      if (item.nextInBucket === undefined) continue
       this.remove(item)
       this.#onDue(item)
     }
@@ -78,7 +78,7 @@ export class Deadlines<T extends DeadlineItem> {
 
   #earliestDeadline(): number {
     let earliest = Infinity
-    this.#items.visitUntil(this.#items.first?.dueAt ?? 0, ({ dueAt }) => (earliest = Math.min(earliest, dueAt)))
+    this.#items.forEachUpTo(this.#items.first?.dueAt ?? 0, ({ dueAt }) => (earliest = Math.min(earliest, dueAt)))
     return earliest
   }
 }

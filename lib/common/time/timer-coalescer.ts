@@ -25,7 +25,7 @@ export class TimerCoalescer {
   /** No timer is due before this time. */
   #earliestAt = Infinity
   /** The time by which `notifyAwake` must be called, because some callbacks have no real timer. */
-  #wakeNeededBy = Infinity
+  #wakeUpDeadline = Infinity
   /** The latest time at which `notifyAwake` is expected to be called again. */
   #nextWakeAt = Infinity
 
@@ -63,7 +63,7 @@ export class TimerCoalescer {
   /** Runs the timers that are due, because the peer is awake. The caller promises to call again by `nextAt`. */
   notifyAwake(now: number, nextAt = Infinity): void {
     this.#nextWakeAt = nextAt
-    if (now >= this.#earliestAt || nextAt > this.#wakeNeededBy) this.#fireDueTimers(now)
+    if (now >= this.#earliestAt || nextAt > this.#wakeUpDeadline) this.#fireDueTimers(now)
     this.lastAwakeAt = now
   }
 
@@ -74,7 +74,7 @@ export class TimerCoalescer {
   }
 
   #fireDueTimers(now: number): void {
-    this.#earliestAt = this.#wakeNeededBy = Infinity
+    this.#earliestAt = this.#wakeUpDeadline = Infinity
     for (const timer of this.#timers) {
       if (timer.earliestAt <= now) this.#fireTimer(timer)
       else this.#schedule(timer, now)
@@ -84,7 +84,7 @@ export class TimerCoalescer {
   #schedule(timer: CoalescedTimer, now: number): void {
     this.#earliestAt = Math.min(this.#earliestAt, timer.earliestAt)
     if (timer.cancelTimer !== undefined) return
-    if (timer.latestAt >= this.#nextWakeAt) this.#wakeNeededBy = Math.min(this.#wakeNeededBy, timer.latestAt)
+    if (timer.latestAt >= this.#nextWakeAt) this.#wakeUpDeadline = Math.min(this.#wakeUpDeadline, timer.latestAt)
     else timer.cancelTimer = this.clock.after(Math.max(0, timer.latestAt - now), () => this.#fireTimer(timer))
   }
 

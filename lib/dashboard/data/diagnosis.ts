@@ -20,10 +20,10 @@ const failureWindowMs = 10_000
  * Peers that failed at about the same time are only reported as a group if there are at least `minGroupSize` of them,
  * and they make up at least `minGroupFraction` of the cluster.
  */
-const minGroupSize = 3
-const minGroupFraction = 0.1
+const minFailureGroupSize = 3
+const minFailureGroupFraction = 0.1
 /** Maximum number of sentences about each kind of problem. */
-const maxSentences = 3
+const maxSentencesPerKind = 3
 
 /** Diagnoses the cluster and queue from the feed's data. Returns undefined before the first snapshot. */
 export function diagnoseMirror({
@@ -56,20 +56,22 @@ export function diagnose(
   const suspects = peers.filter(({ state }) => state === 'suspect')
   const known = peers.filter(({ state }) => state !== 'left')
   const lines = [
-    ...refusals.slice(0, maxSentences).map(({ key, reason }) => {
+    ...refusals.slice(0, maxSentencesPerKind).map(({ key, reason }) => {
       return `Seed ${escapeInvisible(key)} rejected this peer: ${escapeInvisible(reason)}.`
     }),
     ...describeDeadPeers(known, dead),
     ...describeProblems(self, problems),
-    ...suspects.slice(0, maxSentences).map(({ key }) => describeSuspect(key, self, rumours)),
-    ...(suspects.length > maxSentences ? [`${suspects.length - maxSentences} more peers are suspected.`] : []),
+    ...suspects.slice(0, maxSentencesPerKind).map(({ key }) => describeSuspect(key, self, rumours)),
+    ...(suspects.length > maxSentencesPerKind
+      ? [`${suspects.length - maxSentencesPerKind} more peers are suspected.`]
+      : []),
     ...peers
       .flatMap(({ key, state, muteSince }) => {
         // Peers on earlier releases don't send `muteSince`.
         if (state !== 'alive' || !muteSince) return []
         return `${escapeInvisible(key)} has not responded on its connection since ${formatTime(muteSince)}.`
       })
-      .slice(0, maxSentences),
+      .slice(0, maxSentencesPerKind),
     ...describeReportsAboutSelf(self, rumours),
   ]
   if (dead.length > 0 || (refusals.length > 0 && known.length < 2)) return { level: 'bad', lines }
@@ -102,12 +104,12 @@ function describeDeadPeers(known: readonly PeerRow[], dead: readonly PeerRow[]):
   const hosts = new Map<string, PeerRow[]>()
   for (const peer of known) hosts.set(hostOf(peer.key), [...(hosts.get(hostOf(peer.key)) ?? []), peer])
   const deadHosts = [...hosts].filter(([, all]) => all.length > 1 && all.every(({ state }) => state === 'dead'))
-  for (const [host, all] of deadHosts.slice(0, maxSentences)) {
+  for (const [host, all] of deadHosts.slice(0, maxSentencesPerKind)) {
     lines.push(`All ${all.length} peers on host ${escapeInvisible(host)} are dead.`)
   }
   const group = findLargestFailureGroup(dead)
   const [first] = group
-  const isLarge = group.length >= Math.max(minGroupSize, known.length * minGroupFraction)
+  const isLarge = group.length >= Math.max(minFailureGroupSize, known.length * minFailureGroupFraction)
   if (first && isLarge && deadHosts.length === 0) {
     const when = `within ${failureWindowMs / 1_000} s, at ${formatTime(first.since)}`
     lines.push(`${group.length} peers failed ${when}, which suggests a network partition or a common cause.`)

@@ -1,5 +1,5 @@
 import { Mirror } from '../../http/live/mirror.js'
-import { maxSearchRows, LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
+import { maxSearchRows, LiveCloseCode, liveProtocol, liveProtocolVersion } from '../../http/live/protocol.js'
 import type {
   ActivityEntry,
   KeyRow,
@@ -49,7 +49,7 @@ export class Feed {
   /** Up to `maxJobSamples` samples per job name, oldest first, collected since the page was opened. */
   readonly jobSamples = new Map<string, readonly JobSample[]>()
   /** Number of keys that match the search. Undefined until the peer has responded. */
-  found: number | undefined
+  matchCount: number | undefined
   token: string | undefined
   wasTokenRejected = false
   /** A user-facing explanation of why the first connection failed. Undefined until the cause is known. */
@@ -84,7 +84,7 @@ export class Feed {
 
   /** Starts a search over the keys of all peers. Pass null to end it. */
   search(keys: KeyQuery | null): void {
-    if (keys) this.found = undefined
+    if (keys) this.matchCount = undefined
     else this.keys.clear()
     this.#updateSubscription({ keys })
   }
@@ -116,7 +116,7 @@ export class Feed {
     }
     socket.addEventListener('open', () => {
       const token = this.token === undefined ? {} : { token: this.token }
-      socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: this.#subscription, ...token }))
+      socket.send(JSON.stringify({ type: 'hello', version: liveProtocolVersion, want: this.#subscription, ...token }))
     })
     socket.addEventListener('message', ({ data }) => {
       ifCurrent(() => this.#handleMessage(JSON.parse(String(data)) as LiveMessage))
@@ -127,13 +127,13 @@ export class Feed {
   #handleClose(code: number): void {
     this.#socket = undefined
     this.#notify('status')
-    if (code === LiveClose.unauthorized && this.token !== undefined) {
+    if (code === LiveCloseCode.unauthorized && this.token !== undefined) {
       // Retry without the token, because the peer may allow anonymous reads.
       this.token = undefined
       this.wasTokenRejected = true
       return this.#connect()
     }
-    if (code === LiveClose.unauthorized) {
+    if (code === LiveCloseCode.unauthorized) {
       this.status = 'denied'
       return
     }
@@ -174,7 +174,7 @@ export class Feed {
     if (!keys) return
     if (keys.found) {
       this.keys.clear()
-      this.found = keys.found.count
+      this.matchCount = keys.found.count
       this.#hasAllKeys = keys.found.count <= maxSearchRows
     }
     for (const row of keys.set ?? []) {
@@ -183,7 +183,8 @@ export class Feed {
       this.keys.set(id, row)
     }
     for (const gone of keys.gone ?? []) this.keys.delete(keyId(gone))
-    if (this.found !== undefined) this.found = this.#hasAllKeys ? this.keys.size : (keys.count ?? this.found)
+    if (this.matchCount !== undefined)
+      this.matchCount = this.#hasAllKeys ? this.keys.size : (keys.count ?? this.matchCount)
     for (const id of this.keys.keys()) {
       if (this.keys.size <= maxKeys) break
       this.#hasAllKeys = false

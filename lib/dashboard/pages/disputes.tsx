@@ -68,18 +68,22 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
         {!isOpen && rumours.some(({ verdict }) => verdict !== 'alive') && <span class="faint"> · undisputed</span>}
       </div>
       <ul>
-        <VerdictLine verdict="dead" updates={rumours} now={now} />
-        <VerdictLine verdict="suspect" updates={rumours} now={now} />
-        <VerdictLine verdict="alive" updates={rumours} now={now} />
+        <ReportedStateLine verdict="dead" updates={rumours} now={now} />
+        <ReportedStateLine verdict="suspect" updates={rumours} now={now} />
+        <ReportedStateLine verdict="alive" updates={rumours} now={now} />
       </ul>
     </li>
   )
 }
 
-const verdictLabels = { dead: 'declared dead by', suspect: 'suspected by', alive: 'refuted the suspicion' } as const
+const reportedStateLabels = {
+  dead: 'declared dead by',
+  suspect: 'suspected by',
+  alive: 'refuted the suspicion',
+} as const
 
 /** Shows the peers that reported the same verdict, and when the latest of them did so. */
-function VerdictLine({
+function ReportedStateLine({
   verdict,
   updates,
   now,
@@ -98,7 +102,7 @@ function VerdictLine({
   const isRefuted = verdict !== 'alive' && same.every(({ stands }) => !stands)
   return (
     <li>
-      <span class={`word ${verdict}`}>{verdictLabels[verdict]}</span> {verdict !== 'alive' && <bdi>{names}</bdi>}
+      <span class={`word ${verdict}`}>{reportedStateLabels[verdict]}</span> {verdict !== 'alive' && <bdi>{names}</bdi>}
       <span class="faint">
         {' '}
         {formatAge(now - latest.at)} ago{isRefuted && ', refuted'}

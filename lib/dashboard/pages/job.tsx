@@ -54,14 +54,14 @@ export function JobDetails({ token, close }: { readonly token: string; readonly 
  * Whether polling a job's status can stop. Only waiting, delayed and running jobs are polled, because on RabbitMQ,
  * looking up a job in any other state scans all dead letters.
  */
-function isSettled({ state }: JobStatusRow): boolean {
+function canStopPolling({ state }: JobStatusRow): boolean {
   return state !== 'waiting' && state !== 'delayed' && state !== 'running'
 }
 
 function JobStatusPanel({ token }: { readonly token: string }) {
   const [job, reload, problem] = usePolling(
     `${buildPath('jobs', token, 'status')}?preview=${maxValueLength}`,
-    isSettled,
+    canStopPolling,
   )
   if (problem !== undefined)
     return (
@@ -83,7 +83,7 @@ function JobStatusPanel({ token }: { readonly token: string }) {
             </a>
           </>
         )}
-        {isSettled(job) && (
+        {canStopPolling(job) && (
           <>
             {' '}
             ·{' '}

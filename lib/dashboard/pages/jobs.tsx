@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { FinishedRows, JobPage, QueueRow } from '../../http/live/protocol.js'
+import type { FinishedJobsPage, JobPage, QueueRow } from '../../http/live/protocol.js'
 import { ThroughputChart } from '../components/charts.js'
 import { DiscardAllControls, NewestDeadLetters } from './dead-letters.js'
 import { ActionForm, useActions, useWriteAccess } from '../components/form.js'
@@ -107,7 +107,9 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
   const listOptions = state === 'dead' ? 'order=newest' : 'bounded=true'
   const query = `state=${state}&limit=${pageSize}&preview=${maxPreviewLength}&${listOptions}`
   const from = cursors.length === 0 ? '' : `&from=${cursors.at(-1)}`
-  const [page, reload, problem] = usePolling<JobPage | FinishedRows>(`${buildPath('queues', row.key)}?${query}${from}`)
+  const [page, reload, problem] = usePolling<JobPage | FinishedJobsPage>(
+    `${buildPath('queues', row.key)}?${query}${from}`,
+  )
   if (problem?.startsWith('ERR_OPTION') === true) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }

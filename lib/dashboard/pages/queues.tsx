@@ -14,7 +14,7 @@ import { Panel, Text } from '../components/text.js'
 const [width, height] = [120, 18]
 /** The sparkline's width always represents at least this many samples, which cover one minute. */
 const minSparklineSamples = 30
-const noJobs = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
+const emptyQueueRow = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
 
 /**
  * The Queues view, which shows the jobs and dead letters in this peer's queue. `query` selects a job name or a single
@@ -29,7 +29,8 @@ export function QueuesView({ query }: { readonly query: URLSearchParams }) {
   const columns = buildColumns(jobSamples, useNow())
   const rows = sortRows(queues.values(), columns, sorting, ({ key }) => key)
   // A job name with no jobs or workers has no row. Use an empty one, because its finished jobs can still be listed.
-  const row = chosen === undefined || queue === null ? undefined : (queues.get(chosen) ?? { ...noJobs, key: chosen })
+  const row =
+    chosen === undefined || queue === null ? undefined : (queues.get(chosen) ?? { ...emptyQueueRow, key: chosen })
   const empty =
     queue === null
       ? 'This peer has no queue.'

@@ -85,10 +85,10 @@ export function StateView({
   const peers = [...feed.mirror.peers.keys()].sort(compareNames)
   const shared = [...feed.mirror.shared.values()]
   const isKnown = peer === '' || feed.mirror.peers.has(peer) || feed.mirror.shared.has(peer)
-  const { found } = feed
+  const { matchCount } = feed
   return (
     <main class="single">
-      <Panel title="State" note={found === undefined ? 'searching…' : formatMatchCount(rows.length, found)}>
+      <Panel title="State" note={matchCount === undefined ? 'searching…' : formatMatchCount(rows.length, matchCount)}>
         <div class="bar">
           <input
             type="search"

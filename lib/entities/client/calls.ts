@@ -107,7 +107,7 @@ export class EntityCaller {
         `${placement.fallbackHost} is stopping, and no other peer hosts ${this.#deps.type}`,
       )
     }
-    if (!this.#pendingCalls.hasRoom(key, 1)) {
+    if (!this.#pendingCalls.hasCapacity(key, 1)) {
       const share = `${this.#pendingCalls.getUsage(key)} of them for ${entityLabel(this.#deps.type, key)}`
       throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls in flight, ${share}`)
     }

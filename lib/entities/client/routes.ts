@@ -102,8 +102,8 @@ export class ShardRouter {
       const waiter: Waiter = {
         serial,
         dueAt,
-        previousTimed: undefined,
-        nextTimed: undefined,
+        previousInBucket: undefined,
+        nextInBucket: undefined,
         found: (route) => {
           leave()
           resolve(route)

@@ -39,7 +39,7 @@ export interface HostDeps {
   /** Reports that the host stopped waiting for a running method or hook. */
   readonly reportAbandoned: (what: 'method' | 'hook') => void
   /** Called when an entity with `keepOpen()` in effect has closed. */
-  readonly onKeptEntityClosed: () => void
+  readonly onKeepOpenEntityClosed: () => void
 }
 
 /** The interface through which entities access their shard. */

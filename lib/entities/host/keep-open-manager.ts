@@ -99,16 +99,18 @@ export class KeepOpenManager {
       if (shard.needsKeepOpenScan && !this.#scanningShards.has(shard)) void this.#scanShard(shard)
       return true
     }
-    return (await Promise.all((await store.keptShards()).filter(isAssigned).map(claim))).every(Boolean)
+    return (await Promise.all((await store.listKeepOpenShards()).filter(isAssigned).map(claim))).every(Boolean)
   }
 
   async #scanShard(shard: Shard): Promise<void> {
     shard.needsKeepOpenScan = false
     this.#scanningShards.add(shard)
-    const keys = await this.#runLimited(async () => (shard.isOpen() ? shard.ownership.keptKeys() : [])).catch(() => {
-      shard.needsKeepOpenScan = true
-      return []
-    })
+    const keys = await this.#runLimited(async () => (shard.isOpen() ? shard.ownership.listKeepOpenKeys() : [])).catch(
+      () => {
+        shard.needsKeepOpenScan = true
+        return []
+      },
+    )
     const openAll = async (): Promise<void> => {
       for (let key; !shard.isClosing && (key = keys.pop()) !== undefined;) await this.#open(shard, key)
     }

@@ -25,7 +25,7 @@ const maxCommitBytes = 4 << 20
 /** The estimated memory overhead of a call whose result is held back for a write, excluding the result itself. */
 const callOverheadBytes = 1_024
 
-const outOfContextRemedy =
+const outOfContextAdvice =
   'wrap a callback that the method awaits in AsyncResource.bind(); in a timer, call the entity with { detached: true }'
 
 /** One write of the state, together with the events and results that must wait for it. */
@@ -79,7 +79,7 @@ export class EntityState {
     this.#instance = instance
     this.#storedState = loaded
     this.#latestState = loaded.state
-    this.#bytes = loaded.state?.bytes ?? this.initial()
+    this.#bytes = loaded.state?.bytes ?? this.encodeInitialState()
   }
 
   get label(): string {
@@ -136,7 +136,7 @@ export class EntityState {
     return value
   }
 
-  initial(): Uint8Array {
+  encodeInitialState(): Uint8Array {
     return this.#encode(this.shard.host.definition.state(this.key))
   }
 
@@ -164,10 +164,10 @@ export class EntityState {
       const what =
         `code outside the async context of a method of ${definition.name} ` +
         "read the state without that method's changes"
-      return warn(`${what}; this is correct for a timer, but a callback can undo them`, outOfContextRemedy)
+      return warn(`${what}; this is correct for a timer, but a callback can undo them`, outOfContextAdvice)
     }
     const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
-    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${outOfContextRemedy}`)
+    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${outOfContextAdvice}`)
   }
 
   /**
@@ -176,12 +176,12 @@ export class EntityState {
    */
   apply({
     stateCopy,
-    initial,
+    initialStateBytes,
     isKept = this.#latestState?.isKept === true,
     events,
   }: Invocation): EntityReply | undefined {
     const { version } = this.shard.host.definition
-    const base = initial ?? this.#bytes
+    const base = initialStateBytes ?? this.#bytes
     let bytes: Uint8Array
     try {
       const isKnown = stateCopy === undefined || (base === this.#bytes && this.#equalsCached(stateCopy.value))
@@ -193,7 +193,7 @@ export class EntityState {
     }
     if (!this.isValid()) return this.createLostReply()
     let state = this.#latestState
-    if (bytes === initial && !isKept) state = undefined
+    if (bytes === initialStateBytes && !isKept) state = undefined
     else if (bytes !== this.#bytes || isKept !== (state?.isKept ?? false) || version !== (state?.version ?? version)) {
       state = { version, isKept, bytes }
     }
@@ -336,7 +336,7 @@ class EntityView implements Entity {
   get state(): unknown {
     const { running } = this.#state
     if (running === undefined) return deepFreeze(this.#state.read(), () => this.#throwOutOfContext('change the state'))
-    if (running.initial !== undefined) running.stateCopy ??= { value: decodeValue(running.initial) }
+    if (running.initialStateBytes !== undefined) running.stateCopy ??= { value: decodeValue(running.initialStateBytes) }
     if (running === currentHandler()) return (running.stateCopy ??= { value: this.#state.read() }).value
     running.outOfContextState ??= new OutOfContextState(this.#state.read())
     if (running.stateCopy !== undefined) running.outOfContextState.watch(running.stateCopy.value)
@@ -384,7 +384,7 @@ class EntityView implements Entity {
 
   delete(): void {
     const invocation = this.#currentInvocation() ?? this.#throwOutOfContext('call delete()')
-    invocation.initial = this.#state.initial()
+    invocation.initialStateBytes = this.#state.encodeInitialState()
     invocation.stateCopy = undefined
     invocation.isKept = false
   }
@@ -396,6 +396,6 @@ class EntityView implements Entity {
 
   #throwOutOfContext(what: string): never {
     const rule = `only a running method or hook may ${what} of ${this.#state.label}`
-    throw new TelepathineError('ERR_OPTION', `${rule}: ${outOfContextRemedy}`)
+    throw new TelepathineError('ERR_OPTION', `${rule}: ${outOfContextAdvice}`)
   }
 }

@@ -98,11 +98,11 @@ export class EngineOwnership implements Ownership {
     const { onError } = this.#deps
     const wasKept = before.state?.isKept === true
     const isKept = state?.isKept === true
-    if (isKept && !wasKept) await this.#addKeptKey(key)
+    if (isKept && !wasKept) await this.#addKeepOpenKey(key)
     const expected = before.revision === 0 ? await this.#writePlaceholder(key) : before.revision
     if (expected === undefined) return undefined
     const revision = await this.#write(key, expected, state)
-    if (revision !== undefined && wasKept && !isKept) await this.removeKeptKey(key).catch(onError)
+    if (revision !== undefined && wasKept && !isKept) await this.removeKeepOpenKey(key).catch(onError)
     return revision
   }
 
@@ -110,7 +110,7 @@ export class EngineOwnership implements Ownership {
    * Lists the keys that have `keepOpen()` in effect. If there are none, removes the marker that says that the shard has
    * such keys. A key that is added concurrently rewrites that marker, which makes the removal fail.
    */
-  async keptKeys(): Promise<string[]> {
+  async listKeepOpenKeys(): Promise<string[]> {
     const { values, groups } = this.#deps
     const marker = await values.get(groups.keptShards, String(this.#shard))
     this.#shardMarkerWrite = undefined
@@ -126,7 +126,7 @@ export class EngineOwnership implements Ownership {
     return keys
   }
 
-  async removeKeptKey(key: string): Promise<void> {
+  async removeKeepOpenKey(key: string): Promise<void> {
     const { values, groups } = this.#deps
     const group = groups.kept(this.#shard)
     const found = await values.get(group, key)
@@ -143,7 +143,9 @@ export class EngineOwnership implements Ownership {
       await sleep(clock, getRetryDelayMs(clock.now() - startedAt))
     ) {
       try {
-        return await this.#lease.whileValid(values.replace(groups.owners, String(this.#shard), this.#revision, free))
+        return await this.#lease.waitWhileValid(
+          values.replace(groups.owners, String(this.#shard), this.#revision, free),
+        )
       } catch (error) {
         onError(error)
       }
@@ -192,7 +194,7 @@ export class EngineOwnership implements Ownership {
     return undefined
   }
 
-  async #addKeptKey(key: string): Promise<void> {
+  async #addKeepOpenKey(key: string): Promise<void> {
     const { groups } = this.#deps
     await this.#writeMarker(groups.kept(this.#shard), key)
     await (this.#shardMarkerWrite ??= this.#writeMarker(groups.keptShards, String(this.#shard)).catch(
@@ -216,7 +218,7 @@ export class EngineOwnership implements Ownership {
     const { values, groups, events } = this.#deps
     if ((await values.get(groups.owners, String(this.#shard)))?.revision === this.#revision) return true
     this.#isEnded = true
-    events.superseded(this.#shard, this)
+    events.onShardLost(this.#shard, this)
     return false
   }
 }

@@ -103,7 +103,7 @@ export class EngineEntityStore implements EntityStore {
       const found = await values.get(groups.owners, String(shard))
       const owner = found && decodeOwner(found.bytes)
       if (owner?.lease !== undefined && owner.lease !== lease.id) {
-        const holder = await this.#otherLeases.findHolder(owner.lease)
+        const holder = await this.#otherLeases.findLeaseHolder(owner.lease)
         if (holder !== undefined) return holder
       }
       await this.#acquireShard(
@@ -118,7 +118,7 @@ export class EngineEntityStore implements EntityStore {
     return undefined
   }
 
-  async keptShards(): Promise<number[]> {
+  async listKeepOpenShards(): Promise<number[]> {
     const { values, groups } = this.#deps
     return (await values.keys(groups.keptShards, '', shardCount)).map(Number)
   }
@@ -153,7 +153,7 @@ export class EngineEntityStore implements EntityStore {
           if (found !== undefined && decodeOwner(found.bytes).lease === lease.id) revision = found.revision
         }
         if (revision === undefined || !lease.isValid()) return
-        return events.acquired(shard, new EngineOwnership(this.#deps, lease, shard, token, revision))
+        return events.onShardAcquired(shard, new EngineOwnership(this.#deps, lease, shard, token, revision))
       } catch (error) {
         isOutcomeUnknown = true
         onError(error)
@@ -187,11 +187,11 @@ export class EngineEntityStore implements EntityStore {
           this.#identity = identity
           this.#databaseId = place
           this.#sweepLeases()
-          events.ready(identity, place)
+          events.onReady(identity, place)
           await lease.keepRenewing()
           heldAt = clock.now()
           if (signal.aborted) return
-          void events.lost().then(() => lease.remove())
+          void events.onAllShardsLost().then(() => lease.remove())
         } else {
           await lease.remove()
         }
@@ -232,7 +232,7 @@ export class EngineEntityStore implements EntityStore {
     const sweep = async (): Promise<void> => {
       await this.#otherLeases.sweep(lease.id)
       const place = await this.#readDatabaseId()
-      if (place !== this.#databaseId && lease.isValid()) events.ready(this.#identity, (this.#databaseId = place))
+      if (place !== this.#databaseId && lease.isValid()) events.onReady(this.#identity, (this.#databaseId = place))
     }
     this.#isSweeping = true
     this.#cancelSweep?.()

@@ -2,7 +2,7 @@
  * The formats of the values that entities store in a queue. Each value is a MessagePack array that starts with the
  * format version.
  */
-import { decodeViews, encodeFields, toOwnedBytes } from '../../common/codec/values.js'
+import { decodeWithoutCopying, encodeFields, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { StoredState } from './store.js'
 
@@ -101,7 +101,7 @@ function encode(...fields: (string | number | boolean | Uint8Array | undefined)[
 
 /** @throws TelepathineError `ERR_VALUE` */
 function decode<Fields extends unknown[]>(bytes: Uint8Array): Fields {
-  const fields = decodeViews(bytes)
+  const fields = decodeWithoutCopying(bytes)
   if (Array.isArray(fields) && fields[0] === formatVersion) return fields.slice(1) as Fields
   throw new TelepathineError(
     'ERR_VALUE',

@@ -4,7 +4,7 @@ import type { EngineValues } from '../../queue/engine.js'
 import { encodeLease, type LeaseValue } from './formats.js'
 
 /** The fraction of a lease's duration that its holder relies on. The rest allows for clock drift. */
-const trustedFraction = 0.8
+const usableLeaseFraction = 0.8
 const renewalsPerLease = 5
 
 export interface HostLeaseDeps {
@@ -55,7 +55,7 @@ export class HostLease {
   }
 
   /** Waits for an engine operation, but stops waiting if the lease ends first. */
-  async whileValid(call: Promise<unknown>): Promise<void> {
+  async waitWhileValid(call: Promise<unknown>): Promise<void> {
     await raceTimeout(this.#deps.clock, Infinity, call, this.#endController.signal)
   }
 
@@ -114,7 +114,7 @@ export class HostLease {
   async #write(): Promise<boolean> {
     const { clock, values, group } = this.#deps
     const isFirst = this.#revision === 0
-    const validUntil = clock.now() + this.#leaseMs * trustedFraction
+    const validUntil = clock.now() + this.#leaseMs * usableLeaseFraction
     const revision = await values.replace(group, this.id, this.#revision, encodeLease(this.#getLeaseValue()))
     if (revision === undefined || this.#endController.signal.aborted || !(isFirst || this.isValid())) return false
     this.#revision = revision

@@ -66,12 +66,12 @@ export class MemoryOwnership implements Ownership {
     for (const key of this.states.keys()) this.set(key, undefined)
   }
 
-  async keptKeys(): Promise<string[]> {
+  async listKeepOpenKeys(): Promise<string[]> {
     return [...this.states].filter(([, { isKept }]) => isKept).map(([key]) => key)
   }
 
   /** Does nothing, because in-memory shards have no separate list of keep-open keys. */
-  async removeKeptKey(): Promise<void> {}
+  async removeKeepOpenKey(): Promise<void> {}
 }
 
 function estimateStateBytes(key: string, state: StoredState | undefined): number {

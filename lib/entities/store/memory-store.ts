@@ -13,7 +13,7 @@ import { Semaphore } from '../../common/async/semaphore.js'
 
 const requestTimeoutMs = 5_000
 /** How long a new host waits before it creates any shard, so that hosts that start together can discover each other. */
-const discoveryMs = 100
+const discoveryDelayMs = 100
 /**
  * A host can't discover others while its event loop is blocked, so before creating a shard, it also waits for this many
  * timer ticks, `iterationIntervalMs` apart.
@@ -24,7 +24,7 @@ const iterationIntervalMs = 4
  * How long the last host waits for a new host to appear before it drops its state. A new peer may not advertise the
  * entity type until its `joined()` has resolved.
  */
-const successorWaitMs = 500
+const newHostTimeoutMs = 500
 /** A shard's state is sent in parts of about this size. */
 const maxPartBytes = 256 << 10
 /**
@@ -81,12 +81,12 @@ export class MemoryEntityStore implements EntityStore {
   constructor(deps: MemoryEntityStoreDeps) {
     this.#deps = deps
     this.#service = getServiceNames(deps.type).calls
-    this.#discoveryEndsAt = deps.clock.now() + discoveryMs
+    this.#discoveryEndsAt = deps.clock.now() + discoveryDelayMs
     this.#usage = { bytes: 0, maxBytes: deps.maxBytes }
   }
 
   start(): void {
-    this.#deps.events.ready(noQueueStoreId, '')
+    this.#deps.events.onReady(noQueueStoreId, '')
     const cancel = every(this.#deps.clock, iterationIntervalMs, () => {
       if (++this.#discoveryTicks < discoveryIterations) return
       cancel()
@@ -111,7 +111,7 @@ export class MemoryEntityStore implements EntityStore {
     return rejectingHost?.peer
   }
 
-  async keptShards(): Promise<number[]> {
+  async listKeepOpenShards(): Promise<number[]> {
     const hasKept = ({ states }: MemoryOwnership): boolean => {
       for (const { isKept } of states.values()) if (isKept) return true
       return false
@@ -180,7 +180,7 @@ export class MemoryEntityStore implements EntityStore {
     if (all.length < total) return true
     transfer.states = undefined
     if (own === undefined) this.#createShard(shard, all)
-    else for (const key of addMissingStates(own, all)) this.#deps.events.merged(shard, key)
+    else for (const key of addMissingStates(own, all)) this.#deps.events.onStateMerged(shard, key)
     return true
   }
 
@@ -200,7 +200,7 @@ export class MemoryEntityStore implements EntityStore {
     )
     addMissingStates(ownership, states)
     this.#shards.set(shard, ownership)
-    this.#deps.events.acquired(shard, ownership)
+    this.#deps.events.onShardAcquired(shard, ownership)
   }
 
   /**
@@ -223,7 +223,7 @@ export class MemoryEntityStore implements EntityStore {
         return this.#createShard(shard, states)
       }
       if (placement.store === noQueueStoreId && to === undefined) {
-        if (clock.now() - startedAt >= successorWaitMs) {
+        if (clock.now() - startedAt >= newHostTimeoutMs) {
           const cause = `${router.port.name} is dropping its states of ${type}, because no other peer hosts that type`
           const remedy = 'start the next host before the last one stops, or use a queue'
           const count = states.length

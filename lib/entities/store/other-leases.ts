@@ -1,10 +1,10 @@
-import { mayDialWrongSocket, networkNamespaceId } from '../../work/listener-id.js'
+import { mayReachWrongSocket, networkNamespaceId } from '../../work/listener-id.js'
 import type { EngineValue, EngineValues } from '../../queue/engine.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
 import { decodeLease, type LeaseValue } from './formats.js'
 
 /** The minimum interval between connection attempts to one lease holder. */
-const minDialIntervalMs = 50
+const minConnectIntervalMs = 50
 const maxRevokedHosts = 1_000
 
 /** One revision of another host's lease, as observed by this host. */
@@ -58,7 +58,7 @@ export class LeaseMonitor {
    * may have been copied along with the queue, so that its holder may belong to another cluster, resolves to this
    * peer's own name. Callers then keep retrying here until the lease expires.
    */
-  findHolder(id: string): Promise<string | undefined> {
+  findLeaseHolder(id: string): Promise<string | undefined> {
     const { values, group } = this.#deps
     let check = this.#pendingChecks.get(id)
     if (check === undefined) {
@@ -147,9 +147,9 @@ export class LeaseMonitor {
     // A refused connection proves that the holder is gone only if it went to the holder's own socket. So the holder
     // must be in this network namespace, or be the same incarnation as the cluster member with that name.
     const isMember = incarnation === router.port.state.view.peer(peer)?.incarnation
-    if (site !== networkNamespaceId(router.port) && (!isMember || mayDialWrongSocket(router.port, peer, site)))
+    if (site !== networkNamespaceId(router.port) && (!isMember || mayReachWrongSocket(router.port, peer, site)))
       return false
-    if (!observed.isRefused && now - observed.dialledAt >= minDialIntervalMs) {
+    if (!observed.isRefused && now - observed.dialledAt >= minConnectIntervalMs) {
       observed.dialledAt = now
       router.dial(peer)
     }

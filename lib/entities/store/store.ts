@@ -46,12 +46,12 @@ export interface Ownership {
    * Resolves to the keys of the entities that have `keepOpen()` in effect, possibly including some that no longer do.
    * If there are none, the shard is removed from {@link EntityStore.keptShards}.
    */
-  keptKeys(): Promise<string[]>
+  listKeepOpenKeys(): Promise<string[]>
   /**
    * Removes a key from {@link Ownership.keptKeys}. Call this only from an invocation that has exclusive access to the
    * entity, and only if `keepOpen()` isn't in effect for it.
    */
-  removeKeptKey(key: string): Promise<void>
+  removeKeepOpenKey(key: string): Promise<void>
   /** Gives up ownership of the shard after its entities have closed. Never rejects. */
   release(): Promise<void>
 }
@@ -65,7 +65,7 @@ export interface EntityStore {
    */
   claim(shard: number): Promise<string | undefined>
   /** Resolves to the shards that have keep-open entities, possibly including shards that no longer have any. */
-  keptShards(): Promise<number[]>
+  listKeepOpenShards(): Promise<number[]>
   /**
    * Resolves to up to `limit` stored keys that follow `after`. A queue lists all keys, whereas an in-memory store lists
    * only this host's keys.
@@ -81,12 +81,12 @@ export interface StoreEvents {
    * Called once shards can be claimed. Two hosts share the same state if they have the same queue `identity`, unless
    * both know their database ID (`place`) and the IDs differ.
    */
-  ready(identity: string, place: string): void
+  onReady(identity: string, place: string): void
   /** Called when this host has lost all its shards. Resolves once their entities have closed. */
-  lost(): Promise<void>
-  acquired(shard: number, ownership: Ownership): void
+  onAllShardsLost(): Promise<void>
+  onShardAcquired(shard: number, ownership: Ownership): void
   /** Called when this host has lost a shard because another host now owns it. */
-  superseded(shard: number, ownership: Ownership): void
+  onShardLost(shard: number, ownership: Ownership): void
   /** Called when a key's state has arrived from another host while this host already owned the shard. */
-  merged(shard: number, key: string): void
+  onStateMerged(shard: number, key: string): void
 }

@@ -8,7 +8,7 @@ import type { PullWindow } from './window.js'
  * A pull may request one log for every this many bytes of its window (the requested response size), which keeps the
  * request small compared with the response.
  */
-const bytesPerLog = 256
+const windowBytesPerLog = 256
 /**
  * A partly received large value must be sent again from the start if its log is pulled from another peer. The log is
  * therefore reassigned only to a peer that is this many times faster.
@@ -25,10 +25,10 @@ export interface PullSource {
    * batch.
    */
   unfinished: { readonly log: Member; readonly version: number } | undefined
-  pull: OpenPull | undefined
+  pull: PendingPull | undefined
 }
 
-export interface OpenPull {
+export interface PendingPull {
   readonly token: number
   /** The logs that are reserved for this pull, each with its position at the time of the request. */
   readonly logs: Map<Member, LogPosition>
@@ -80,9 +80,10 @@ export function assignSources(
   const countOf = (source: PullSource): number => assigned.get(source)?.length ?? 0
   const hasRoom = (source: PullSource): boolean =>
     assigned.has(source)
-      ? countOf(source) < Math.min(maxListedLogs, source.window.bytes / bytesPerLog)
+      ? countOf(source) < Math.min(maxListedLogs, source.window.bytes / windowBytesPerLog)
       : source.pull === undefined && assigned.size < limits.pulls
-  const speedOf = ({ window }: PullSource): number => window.speed ?? (limits.mayTryNewSource ? Number.MAX_VALUE : 0)
+  const speedOf = ({ window }: PullSource): number =>
+    window.bytesPerMs ?? (limits.mayTryNewSource ? Number.MAX_VALUE : 0)
   const assign = (log: Member, source: PullSource | undefined): void => {
     if (source !== undefined && assigned.get(source)?.push(log) === undefined) assigned.set(source, [log])
   }

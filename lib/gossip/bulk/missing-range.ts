@@ -14,6 +14,6 @@ export function getMissingRange(member: Member, { max, gc }: DigestEntry): Missi
   return { member, from: needsResync(member, max, gc) ? 0 : max }
 }
 
-export function versionsLeft(need: MissingRange): number {
+export function countMissingVersions(need: MissingRange): number {
   return need.member.maxVersion - need.from
 }

@@ -2,7 +2,7 @@ import { thresholds } from '../../common/pure/thresholds.js'
 import type { Member } from '../membership/member.js'
 import { Message } from '../wire/message.js'
 import { writePartHead, type PullHead } from '../wire/pull.js'
-import { Batches, sendOffer, type BulkDeps, type Range, type Recipient } from './batches.js'
+import { Batches, sendOffer, type BulkDeps, type BatchRange, type Recipient } from './batches.js'
 import type { MissingRange } from './missing-range.js'
 import { maxWindowBytes } from './window.js'
 
@@ -10,8 +10,8 @@ import { maxWindowBytes } from './window.js'
 const minBatchBytes = 4 << 10
 
 /** A batch that is being sent in parts. `sent` is the number of bytes sent so far. */
-export interface OpenBatch {
-  readonly range: Range
+export interface PartialBatch {
+  readonly range: BatchRange
   readonly bytes: Uint8Array
   sent: number
 }
@@ -31,7 +31,7 @@ export class PullResponse {
   readonly #windowBytes: number
   readonly #batches: Batches
   #bytesLeft: number
-  #openBatch: OpenBatch | undefined
+  #openBatch: PartialBatch | undefined
 
   /** `unfinishedBatch` is the batch that the previous response to this recipient left partly sent, if any. */
   constructor(
@@ -39,7 +39,7 @@ export class PullResponse {
     recipient: Recipient,
     pull: PullHead,
     needs: readonly MissingRange[],
-    unfinishedBatch?: OpenBatch,
+    unfinishedBatch?: PartialBatch,
   ) {
     this.#deps = deps
     this.#recipientName = recipient.name
@@ -56,7 +56,7 @@ export class PullResponse {
     this.#sendPart({ offset: this.#openBatch?.sent ?? 0, hasMore: true }, [])
   }
 
-  get unfinished(): OpenBatch | undefined {
+  get unfinished(): PartialBatch | undefined {
     return this.#openBatch
   }
 
@@ -75,7 +75,7 @@ export class PullResponse {
     return bytes
   }
 
-  #nextBatch(now: number): OpenBatch | undefined {
+  #nextBatch(now: number): PartialBatch | undefined {
     const { writer, sections } = this.#deps
     writer.truncate(0)
     const { transferBatchBytes } = thresholds
@@ -90,7 +90,7 @@ export class PullResponse {
     return { range, bytes: writer.take(), sent: 0 }
   }
 
-  #sendNextPart(open: OpenBatch): number {
+  #sendNextPart(open: PartialBatch): number {
     const { bytes, sent: offset } = open
     const part = bytes.subarray(offset, offset + thresholds.transferBatchBytes)
     open.sent += part.length
@@ -112,7 +112,7 @@ export class PullResponse {
       ...(this.#openBatch === undefined ? [] : [this.#openBatch.range.member]),
       ...this.#batches.remaining,
     ])
-    for (const { log } of logs) log?.keyed.holdTombstones(now)
+    for (const { log } of logs) log?.keyed.postponeTombstoneGc(now)
     sendOffer(this.#deps, this.#recipientName, this.#token, [...logs], now)
     this.isDone = true
   }

@@ -5,7 +5,7 @@ import { writeEventCounts } from '../wire/pull.js'
 import { Batches, startDelta, findMember, sendDelta, sendOffer, type BulkDeps, type Recipient } from './batches.js'
 import type { MissingRange } from './missing-range.js'
 import { sendLogStarts } from './offers.js'
-import { shouldSwitchToOffer, type PushExtent } from './repair-mode.js'
+import { shouldSwitchToOffer, type RequiredPushScope } from './repair-mode.js'
 
 export type PushRecipient = Recipient & { readonly canPull: boolean }
 
@@ -18,7 +18,7 @@ export function startPush(
   deps: BulkDeps,
   recipient: PushRecipient,
   needs: readonly MissingRange[],
-  extent: PushExtent,
+  extent: RequiredPushScope,
   now: number,
 ): Push {
   const { outbox, memberList, legacyMode } = deps
@@ -38,10 +38,10 @@ class Push {
   readonly #deps: BulkDeps
   readonly #recipient: Recipient
   readonly #batches: Batches
-  readonly #logsRequiredBeforeOffer: PushExtent
+  readonly #logsRequiredBeforeOffer: RequiredPushScope
   #hasOffered = false
 
-  constructor(deps: BulkDeps, recipient: Recipient, needs: readonly MissingRange[], extent: PushExtent) {
+  constructor(deps: BulkDeps, recipient: Recipient, needs: readonly MissingRange[], extent: RequiredPushScope) {
     this.#deps = deps
     this.#recipient = recipient
     this.#logsRequiredBeforeOffer = extent

@@ -22,7 +22,7 @@ export class PullWindow {
   #requestedAt = 0
   /** When the response started to arrive. The time until then measures latency rather than bandwidth. */
   #responseStartedAt: number | undefined
-  #timedBytes = 0
+  #measuredBytes = 0
 
   constructor(minBytes: number) {
     this.#bytes = this.#minBytes = minBytes
@@ -37,7 +37,7 @@ export class PullWindow {
    * The throughput in bytes per millisecond, including the latency of each pull. Undefined until a response has been
    * large or slow enough to measure.
    */
-  get speed(): number | undefined {
+  get bytesPerMs(): number | undefined {
     return this.#bytesPerMs
   }
 
@@ -50,7 +50,7 @@ export class PullWindow {
   open(now: number, roundTripMs = 0): number {
     this.#requestedAt = now
     this.#responseStartedAt = undefined
-    this.#timedBytes = 0
+    this.#measuredBytes = 0
     const stretch = Math.min(maxLatencyFactor, Math.max(1, (roundTripsPerWindow * roundTripMs) / targetWindowMs))
     return Math.min(maxWindowBytes, Math.round(this.#bytes * stretch))
   }
@@ -58,7 +58,7 @@ export class PullWindow {
   /** Records the arrival of one part of the response. */
   recordPart(bytes: number, now: number): void {
     if (this.#responseStartedAt === undefined) this.#responseStartedAt = now
-    else this.#timedBytes += bytes
+    else this.#measuredBytes += bytes
   }
 
   /**
@@ -66,7 +66,7 @@ export class PullWindow {
    * throughput, because it doesn't reveal the link's speed.
    */
   close(now: number): void {
-    const [bytes, tookMs] = [this.#timedBytes, Math.max(1, now - (this.#responseStartedAt ?? now))]
+    const [bytes, tookMs] = [this.#measuredBytes, Math.max(1, now - (this.#responseStartedAt ?? now))]
     const isSlow = tookMs > targetWindowMs
     this.#bytes = Math.max(
       bytes * Math.min(maxGrowthFactor, targetWindowMs / tookMs),

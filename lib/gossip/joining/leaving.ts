@@ -1,5 +1,5 @@
 import type { Member } from '../membership/member.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import type { Exchanges } from '../replication/exchanges.js'
 import type { FormerMembers } from './former-members.js'
 import type { Joining } from './joining.js'
@@ -140,7 +140,7 @@ export class LeaveProtocol {
     const isSeeking = !hasSurvivingCopy && memberList.liveCount === 0 && this.#seekSuccessor(now)
     const awaitsLeaveAcks =
       (this.isLeaveUnconfirmed || this.#deps.exchanges.hasPendingJoiners) && now < leaveAckDeadline
-    const awaitsHeir = this.#deps.tables.idHandoff?.awaitsHeir(now) === true
+    const awaitsHeir = this.#deps.tables.idHandoff?.isAwaitingAck(now) === true
     if (now >= this.#deadline || (!isAwaited && !isSeeking && !awaitsLeaveAcks && !awaitsHeir)) {
       this.#unconfirmedPeers = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
@@ -196,7 +196,7 @@ export class LeaveProtocol {
     const { memberList } = this.#deps
     if (memberList.getByName(member.name) !== member) return true
     if (this.#hasWholeLog(member) && !this.#deps.tables.mayBeMissing(member, 'anything')) return true
-    return member.state === 'left' || (member.state === 'dead' && member.liveness.wasRefused)
+    return member.state === 'left' || (member.state === 'dead' && member.liveness.wasConnectionRefused)
   }
 
   /** Sends the requests that are due, and returns when to send the next ones. */
@@ -208,7 +208,7 @@ export class LeaveProtocol {
     ).length
     for (const [member, request] of this.#receiptRequests) {
       if (request.firstAt === Infinity && open++ >= thresholds.maxQueriedPeers) {
-        crossings.maxQueriedPeers++
+        thresholdHits.maxQueriedPeers++
         next = Math.min(next, now + initialRetryDelayMs)
         continue
       }

@@ -18,7 +18,7 @@ export const joinStates = ['complete', 'seeking', 'gathering', 'receiving', 'rej
 export type JoinState = (typeof joinStates)[number]
 
 /** Maximum number of addresses that a response suggests for a joining peer to query next. */
-export const maxSources = 16
+export const maxSuggestedAddresses = 16
 
 /**
  * A peer's join state, and the addresses that a joining peer should query next: the peer's donors or, if it has none,
@@ -55,7 +55,7 @@ export function writeLogList(
   // version that this replica can serve.
   for (const member of members) writeEntry(writer, member, now, member.isLive ? undefined : member.log?.gaplessVersion)
   if (progress.state === 'complete' && tableChecksum === 0) return
-  const sources = progress.sources.filter(isPeerName).slice(0, maxSources)
+  const sources = progress.sources.filter(isPeerName).slice(0, maxSuggestedAddresses)
   writer.u8(joinStates.indexOf(progress.state))
   writer.varint(sources.length)
   for (const name of sources) writer.text(name)
@@ -68,6 +68,6 @@ export function readLogList(reader: Reader): LogList {
   if (reader.left === 0) return { logs, state: 'complete', sources: [], tableChecksum: 0 }
   const state = joinStates[reader.u8()] ?? 'gathering'
   const count = reader.varint()
-  if (count > maxSources) throw new Malformed('over the limit', 'size')
+  if (count > maxSuggestedAddresses) throw new Malformed('over the limit', 'size')
   return { logs, state, sources: Array.from({ length: count }, () => readName(reader)), tableChecksum: reader.u32() }
 }

@@ -43,12 +43,12 @@ export class BackupObserver {
 
   /** When to test this peer's own connectivity, which is once the heartbeats of two watched members are overdue. */
   get dueAt(): number {
-    if (this.#memberList.liveCount <= this.#watchlist.regular.length) return Infinity
+    if (this.#memberList.liveCount <= this.#watchlist.regularMembers.length) return Infinity
     return Math.max(this.#nextConnectivityTestAt, this.#twoMembersOverdueAt)
   }
 
   get #twoMembersOverdueAt(): number {
-    return getSecondOldestHeartbeat(this.#watchlist.regular) + this.#rotation.overdueMs
+    return getSecondOldestHeartbeat(this.#watchlist.regularMembers) + this.#rotation.overdueMs
   }
 
   /**

@@ -1,7 +1,7 @@
 import type { GossipConfig } from '../config.js'
 import type { Suspicion } from './member-state/suspicion.js'
 import type { Member } from './member.js'
-import type { PhiAccrualDetector } from './phi.js'
+import type { BasePhiDetector } from './phi.js'
 
 /** Heartbeats alternate between observers when there are at least this many. */
 const minObserversToAlternate = 4
@@ -9,12 +9,12 @@ const minObserversToAlternate = 4
  * How many heartbeats a member's other observers can be ahead of this peer, if this peer missed the last heartbeat sent
  * to it.
  */
-const maxObserverLeadBeats = 3
+const maxObserverCounterLag = 3
 /**
  * How many of a member's heartbeats the peers that it exchanges digests with can be ahead of a peer that isn't one of
  * its observers.
  */
-const maxPartnerLeadBeats = 10
+const maxNonObserverCounterLag = 10
 
 /**
  * Alternates heartbeats between two groups of observers, so that each observer receives every other one. This halves
@@ -32,7 +32,7 @@ export class HeartbeatRotation {
   // ---- for the sender of heartbeats
 
   /** Sets the number of observers that heartbeats could alternate between. */
-  setObservers(count: number): void {
+  setObserverCount(count: number): void {
     this.#isActive = count >= minObserversToAlternate
     if (!this.#isActive) this.#currentGroup = 0
   }
@@ -75,7 +75,7 @@ export class HeartbeatRotation {
   }
 
   /** Tells a failure detector that a member's heartbeat counter has advanced by `beats`. */
-  recordHeartbeat(detector: PhiAccrualDetector, beats: number, now: number): void {
+  recordHeartbeat(detector: BasePhiDetector, beats: number, now: number): void {
     if (this.#isActive) detector.heartbeat(now, Math.min(4, beats), 2)
     else detector.heartbeat(now)
   }
@@ -86,7 +86,7 @@ export class HeartbeatRotation {
    */
   getMaxPossibleBeat(member: Member): number {
     if (!this.#isActive) return member.beat
-    return member.beat + (member.liveness.isWatchedTemporarily ? maxPartnerLeadBeats : maxObserverLeadBeats)
+    return member.beat + (member.liveness.isWatchedTemporarily ? maxNonObserverCounterLag : maxObserverCounterLag)
   }
 
   /**
@@ -94,7 +94,7 @@ export class HeartbeatRotation {
    * later heartbeat, because the member's silence only started then.
    */
   onConfirmation(suspicion: Readonly<Suspicion>, beat: number, now: number): void {
-    if (!this.#isActive || beat <= suspicion.latestBeat || beat > suspicion.beat + maxObserverLeadBeats) return
+    if (!this.#isActive || beat <= suspicion.latestBeat || beat > suspicion.beat + maxObserverCounterLag) return
     suspicion.restart(beat, now - this.suspicionDelayMs)
   }
 }

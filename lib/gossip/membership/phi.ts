@@ -41,7 +41,7 @@ export interface PhiAccrualOptions {
  * if (detector.phi(later) > 8) suspect()
  * ```
  */
-export class PhiAccrualDetector {
+export class BasePhiDetector {
   /** The time of the latest heartbeat, or NaN if there hasn't been one. */
   #lastHeartbeatAt = NaN
   /** When the current sample started, and the number of heartbeats since then. */

@@ -3,19 +3,19 @@ import type { ExchangeRequests } from '../replication/exchange-requests.js'
 import { LivenessState } from './member-state/liveness-state.js'
 import type { Member } from './member.js'
 import type { MemberList } from './member-list.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * Messages that are read within this time after a suspension may have been in a socket buffer for the entire
  * suspension.
  */
-const staleInputMs = 1_000
+const staleInputPeriodMs = 1_000
 /**
  * After a suspension, members are queried with digests. `roundMs` is the delay between rounds of queries, and `groupMs`
  * the delay between the groups of members within a round.
  */
-const roundMs = 1_000
-const groupMs = 100
+const requeryDelayMs = 1_000
+const queryBatchDelayMs = 100
 
 /**
  * Detects that this process has resumed after a long suspension (sleep), and finds out which members are still running.
@@ -31,7 +31,7 @@ export class ResumeDetector {
   readonly #minSleepMs: number
   #activeAt: number
   #wokeAt = -Infinity
-  #nextRound = Infinity
+  #nextQueryAt = Infinity
   #membersToQuery: Member[] = []
   /**
    * The heartbeat of each member that hasn't been heard from since the suspension, recorded after the buffered messages
@@ -42,12 +42,12 @@ export class ResumeDetector {
   constructor(config: GossipConfig, memberList: MemberList, requests: ExchangeRequests, now: number) {
     this.#memberList = memberList
     this.#requests = requests
-    this.#minSleepMs = Math.max(config.forgetAfterMs / 8, 2 * config.heartbeatIntervalMs + staleInputMs)
+    this.#minSleepMs = Math.max(config.forgetAfterMs / 8, 2 * config.heartbeatIntervalMs + staleInputPeriodMs)
     this.#activeAt = now
   }
 
   get nextWake(): number {
-    return this.#nextRound
+    return this.#nextQueryAt
   }
 
   /** Detects a suspension from the time since the previous call. Must be called before any input is handled. */
@@ -56,8 +56,8 @@ export class ResumeDetector {
     this.#activeAt = now
     if (now - from < this.#minSleepMs) return
     const memberList = this.#memberList
-    memberList.staleInput = { from, until: now + staleInputMs }
-    this.#wokeAt = this.#nextRound = now
+    memberList.staleInputPeriod = { from, until: now + staleInputPeriodMs }
+    this.#wokeAt = this.#nextQueryAt = now
     this.#membersToQuery = []
     this.#heartbeatsAfterResume.clear()
     for (const member of memberList.members()) {
@@ -71,22 +71,22 @@ export class ResumeDetector {
   }
 
   tick(now: number): void {
-    if (now < this.#nextRound) return
+    if (now < this.#nextQueryAt) return
     let isOver = false
     if (this.#membersToQuery.length === 0) {
       const unverified = this.#memberList.members().filter(({ liveness }) => liveness.lastSeenBeforeSleep < Infinity)
-      if (now >= this.#memberList.staleInput.until)
+      if (now >= this.#memberList.staleInputPeriod.until)
         for (const member of unverified) this.#markAliveIfAdvanced(member, now)
       this.#membersToQuery = unverified.filter(
         ({ isLive, liveness }) => isLive && liveness.lastSeenBeforeSleep < Infinity,
       )
-      isOver = unverified.length === 0 && now >= this.#memberList.staleInput.until
+      isOver = unverified.length === 0 && now >= this.#memberList.staleInputPeriod.until
     }
     for (const member of this.#membersToQuery.splice(0, thresholds.maxQueriedPeers))
       this.#requests.sendDigest(member, 'regular', now)
-    if (this.#membersToQuery.length > 0) crossings.maxQueriedPeers++
+    if (this.#membersToQuery.length > 0) thresholdHits.maxQueriedPeers++
     if (isOver) this.#heartbeatsAfterResume.clear()
-    this.#nextRound = isOver ? Infinity : now + (this.#membersToQuery.length > 0 ? groupMs : roundMs)
+    this.#nextQueryAt = isOver ? Infinity : now + (this.#membersToQuery.length > 0 ? queryBatchDelayMs : requeryDelayMs)
   }
 
   /**

@@ -49,7 +49,7 @@ interface Deps {
  */
 export class AntiEntropy {
   readonly #deps: Deps
-  #nextExchange = 0
+  #nextExchangeAt = 0
   #intervalMs = initialIntervalMs
   /** The number of known peers at the last periodic exchange. */
   #previousMemberCount = 0
@@ -68,7 +68,7 @@ export class AntiEntropy {
   }
 
   start(now: number): void {
-    this.#nextExchange = now + initialIntervalMs * (1 + this.#deps.random.unit())
+    this.#nextExchangeAt = now + initialIntervalMs * (1 + this.#deps.random.unit())
   }
 
   get isQuiet(): boolean {
@@ -76,12 +76,14 @@ export class AntiEntropy {
   }
 
   /** When the next periodic exchange is due. It can run earlier if a heartbeat is lost. */
-  get nextExchange(): number {
-    return this.#isFullyBackedOff && this.#anomalyCount !== this.#previousAnomalyCount ? -Infinity : this.#nextExchange
+  get nextExchangeAt(): number {
+    return this.#isFullyBackedOff && this.#anomalyCount !== this.#previousAnomalyCount
+      ? -Infinity
+      : this.#nextExchangeAt
   }
 
   get nextWake(): number {
-    return Math.min(this.#isBackedOff ? Infinity : this.#nextExchange, this.#deps.gapDetector.nextWake)
+    return Math.min(this.#isBackedOff ? Infinity : this.#nextExchangeAt, this.#deps.gapDetector.nextWake)
   }
 
   tick(now: number): void {
@@ -90,9 +92,9 @@ export class AntiEntropy {
     if (repair !== undefined) this.#sendRepairRequest(repair, now)
     if (this.#isBackedOff && !memberList.isQuiet(now)) {
       this.#isBackedOff = this.#isFullyBackedOff = false
-      this.#nextExchange = Math.min(this.#nextExchange, now + this.#intervalMs * random.unit())
+      this.#nextExchangeAt = Math.min(this.#nextExchangeAt, now + this.#intervalMs * random.unit())
     }
-    if (now >= this.#nextExchange || (this.#isFullyBackedOff && this.#hasAnomalies(now))) this.exchange(now)
+    if (now >= this.#nextExchangeAt || (this.#isFullyBackedOff && this.#hasAnomalies(now))) this.exchange(now)
   }
 
   /** The total number of repairs, unanswered requests and table mismatches. */
@@ -146,6 +148,6 @@ export class AntiEntropy {
     const usualMs = this.#isBackedOff ? this.#intervalMs * quietIntervalFactor : this.#intervalMs
     this.#isFullyBackedOff = this.#isBackedOff && wasQuiet && usualMs < maxIdleIntervalMs
     const intervalMs = this.#isFullyBackedOff ? Math.min(2 * usualMs, maxIdleIntervalMs) : usualMs
-    this.#nextExchange = now + intervalMs * (0.9 + 0.2 * random.unit())
+    this.#nextExchangeAt = now + intervalMs * (0.9 + 0.2 * random.unit())
   }
 }

@@ -12,12 +12,12 @@ import type { MemberList } from '../membership/member-list.js'
 import type { Outbox } from './outbox.js'
 import type { Arc } from '../membership/ring.js'
 import type { FillMode, Sections } from '../wire/sections.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /** How long a broadcast waits for a congested connection before skipping that peer. */
 const congestionTimeoutMs = 100
 /** Peers that join within this period are announced in the same datagrams. */
-const joinerBatchMs = 20
+const joinerBatchDelayMs = 20
 /**
  * With up to this many live peers, a death report is sent directly to each of them. A larger burst would stall the
  * sender.
@@ -27,7 +27,7 @@ const maxDirectDeathReports = 2_000
  * In a small cluster, a broadcast is sent directly to every peer. After this delay, a second copy is sent through
  * relays.
  */
-export const repeatAfterMs = 10
+export const secondCopyDelayMs = 10
 
 interface Deps {
   readonly config: GossipConfig
@@ -96,8 +96,8 @@ export class Broadcast {
    * When to send the second copy of the latest direct broadcast (the entries after `#repeatFromVersion`), or Infinity
    * if none is pending.
    */
-  #repeatAt = Infinity
-  #repeatFromVersion = 0
+  #secondCopyAt = Infinity
+  #secondCopyFromVersion = 0
   /** The version of the latest local entry that declares a peer dead. */
   #deathReportVersion = 0
   readonly #rebroadcastBuffer = new RebroadcastBuffer()
@@ -124,7 +124,7 @@ export class Broadcast {
     this.#dueAt = -Infinity
     this.#pendingBytes = 0
     this.#blockedUntil = -Infinity
-    this.#repeatAt = Infinity
+    this.#secondCopyAt = Infinity
     this.#joiners.clear()
   }
 
@@ -166,7 +166,7 @@ export class Broadcast {
   /** Schedules the announcement of a member that contacted this peer first. */
   introduce(member: Member, now: number): void {
     if (this.#memberList.isLogWithheld(member, now)) return
-    if (this.#joiners.size === 0) this.#announceJoinersAt = now + joinerBatchMs
+    if (this.#joiners.size === 0) this.#announceJoinersAt = now + joinerBatchDelayMs
     this.#joiners.add(member)
   }
 
@@ -219,7 +219,7 @@ export class Broadcast {
 
   nextWake(now: number): number {
     const joinersDue = this.#joiners.size > 0 ? this.#announceJoinersAt : Infinity
-    const others = Math.min(this.#repeatAt, joinersDue, this.#laggards.nextWake)
+    const others = Math.min(this.#secondCopyAt, joinersDue, this.#laggards.nextWake)
     if (this.#sentVersion === this.#memberList.self.maxVersion) return others
     return Math.min(others, Math.max(this.#dueAt, this.#blockedUntil, this.#flow.readyAt(now)))
   }
@@ -228,7 +228,7 @@ export class Broadcast {
     const { self } = this.#memberList
     this.#rebroadcastBuffer.expire(now)
     if (this.#joiners.size > 0 && now >= this.#announceJoinersAt) this.#announceJoiners(now)
-    if (now >= this.#repeatAt) this.#repeatOnSecondRing(now)
+    if (now >= this.#secondCopyAt) this.#repeatOnSecondRing(now)
     this.#laggards.tick(now)
     if (this.#sentVersion === self.maxVersion) return
     if (this.#memberList.liveCount === 0) {
@@ -264,7 +264,7 @@ export class Broadcast {
   }
 
   /** Returns the first-hop receivers of broadcasts whose connections have carried every batch after `version`. */
-  getHeadsWithAllBatches(version: number): Member[] {
+  getUpToDateRecipients(version: number): Member[] {
     if (this.#lastVersionWithoutPeers > version) return []
     const heads = this.#splitIntoArcs(0, this.#memberList.self.identity.positions[0]).map(({ head }) => head)
     return heads.filter(({ replication }) => replication.bypassedVersion <= version)
@@ -273,7 +273,7 @@ export class Broadcast {
   /** Broadcasts all pending entries in one datagram. Returns false, and sends nothing, if that isn't possible now. */
   sendDatagram(now: number): boolean {
     const { self } = this.#memberList
-    if (!this.#config.udp || this.#flow.allowance(now) <= 0 || this.#areAllBlocked(now)) return false
+    if (!this.#config.udp || this.#flow.getAvailableBytes(now) <= 0 || this.#areAllBlocked(now)) return false
     const writer = this.#messages.start()
     const to = this.#sections.write(writer, self, this.#sentVersion, this.#outbox.maxDatagramBytes, 'whatFits', now)
     if (to !== self.maxVersion) return false
@@ -283,11 +283,11 @@ export class Broadcast {
     this.#flow.recordSentVersion(to, now)
     this.#flow.spend(message.length, now)
     const isSmall = this.#memberList.liveCount <= thresholds.maxDirectPeers
-    if (!isSmall) crossings.maxDirectPeers++
+    if (!isSmall) thresholdHits.maxDirectPeers++
     if (isSmall && this.#memberList.allSupport('direct')) {
-      if (this.#repeatAt === Infinity) this.#repeatAt = now + repeatAfterMs
+      if (this.#secondCopyAt === Infinity) this.#secondCopyAt = now + secondCopyDelayMs
       // Only the latest datagram needs a second copy, because receiving it reveals the loss of any earlier one.
-      this.#repeatFromVersion = this.#sentVersion
+      this.#secondCopyFromVersion = this.#sentVersion
       this.#sendDirectly(message, now)
     } else {
       const hasDeath =
@@ -315,7 +315,7 @@ export class Broadcast {
    */
   #areAllBlocked(now: number): boolean {
     const { rings, self } = this.#memberList
-    const lagging = this.#laggards.current(now)
+    const lagging = this.#laggards.getLaggards(now)
     for (let i = 0; i < rings[0].size; i++) {
       const member = rings[0].at(i) as Member
       if (member !== self && !lagging.has(member) && !this.#isBlocked(member)) return false
@@ -335,7 +335,7 @@ export class Broadcast {
       self,
     } = this.#memberList
     this.#messages.markDirect(message)
-    const lagging = this.#laggards.skip(now)
+    const lagging = this.#laggards.skipLaggards(now)
     const names: string[] = []
     for (let i = 0; i < ring.size; i++) {
       const member = ring.at(i) as Member
@@ -358,14 +358,14 @@ export class Broadcast {
 
   /** Repeats the latest direct broadcast on the second ring. */
   #repeatOnSecondRing(now: number): void {
-    if (this.#repeatAt === Infinity) return
-    this.#repeatAt = Infinity
+    if (this.#secondCopyAt === Infinity) return
+    this.#secondCopyAt = Infinity
     // Skip the second copy if there are laggards. They indicate scarce bandwidth and a busy writer, whose next entries
     // will reveal a loss anyway.
-    if (this.#laggards.current(now).size > 0) return
+    if (this.#laggards.getLaggards(now).size > 0) return
     const { self } = this.#memberList
     const writer = this.#messages.start()
-    const from = this.#repeatFromVersion
+    const from = this.#secondCopyFromVersion
     const to = this.#sections.write(writer, self, from, this.#outbox.maxDatagramBytes, 'whatFits', now)
     if (to > from) this.#sendSmallMessage(this.#messages.finish(writer), 1, now)
   }
@@ -380,7 +380,7 @@ export class Broadcast {
       return waitedMs < congestionTimeoutMs ? member.state === 'alive' : isReachable(member)
     }
     while (this.#sentVersion < self.maxVersion) {
-      if (this.#flow.allowance(now) <= 0) return
+      if (this.#flow.getAvailableBytes(now) <= 0) return
       const arcs = this.#getOriginArcs(0, now, isWorthWaitingFor)
       const full = arcs.filter((arc) => arc.head.connection.isCongested)
       if (full.length > 0) {
@@ -394,9 +394,9 @@ export class Broadcast {
       }
       const writer = this.#messages.start()
       const start = writer.length
-      const end = this.#flow.messageBytes(thresholds.broadcastBatchBytes)
+      const end = this.#flow.getMaxMessageBytes(thresholds.broadcastBatchBytes)
       this.#sentVersion = this.#sections.write(writer, self, this.#sentVersion, end, 'atLeastOne', now)
-      if (this.#sentVersion < self.maxVersion) crossings.broadcastBatchBytes++
+      if (this.#sentVersion < self.maxVersion) thresholdHits.broadcastBatchBytes++
       const bytes = writer.length - start
       this.#flow.recordSentVersion(this.#sentVersion, now)
       this.#flow.spend(bytes, now)
@@ -442,7 +442,7 @@ export class Broadcast {
   /** Splits the ring into arcs for broadcasting new local entries. The arcs exclude laggards. */
   #getOriginArcs(ring: 0 | 1, now: number, canRelay = isReachable): Arc[] {
     const { self, rings } = this.#memberList
-    const lagging = this.#laggards.skip(now)
+    const lagging = this.#laggards.skipLaggards(now)
     if (lagging.size === 0) return this.#splitIntoArcs(ring, self.identity.positions[ring], canRelay)
     const keepsUp = (member: Member): boolean => !lagging.has(member) && canRelay(member)
     return this.#splitIntoArcs(ring, self.identity.positions[ring], keepsUp).flatMap((arc) =>

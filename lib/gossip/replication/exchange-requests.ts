@@ -1,6 +1,6 @@
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { Random } from '../../common/pure/random.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import type { GossipConfig } from '../config.js'
 import type { Send } from '../effects.js'
 import { supportsPulls, type Member } from '../membership/member.js'
@@ -9,7 +9,7 @@ import type { Watchlist } from '../membership/watchlist.js'
 import type { TableReplication } from '../tables/replication.js'
 import type { Writer } from '../wire/bytes.js'
 import { digestFlags, maxEntryBytes, writeEntries } from '../wire/digest.js'
-import { Message, noBeat } from '../wire/message.js'
+import { Message, noHeartbeat } from '../wire/message.js'
 import type { FlowControl } from './flow.js'
 import type { Outbox } from './outbox.js'
 
@@ -33,7 +33,7 @@ const maxReturnedMembers = 16
 export type ExchangePurpose = 'regular' | 'repair' | 'join' | 'probe'
 
 /** A request that is waiting for its response. */
-export interface OpenRequest {
+export interface PendingExchange {
   readonly partner: string
   readonly purpose: ExchangePurpose
   readonly at: number
@@ -58,7 +58,7 @@ export class ExchangeRequests {
   readonly counts = { regular: 0, pulled: 0, unanswered: 0 }
   readonly #deps: Deps
   /** The open requests by token, oldest first. Limited to `maxExchanges` entries. */
-  readonly #openRequests = new Map<number, OpenRequest>()
+  readonly #openRequests = new Map<number, PendingExchange>()
   #nextToken = 1
   #failedRepairs = 0
   /**
@@ -85,7 +85,7 @@ export class ExchangeRequests {
     this.#openRequests.set(token, { partner, purpose, at: now })
     if (purpose === 'repair') this.counts.pulled++
     else this.counts.regular++
-    if (dropOldest(this.#openRequests, thresholds.maxExchanges)) crossings.maxExchanges++
+    if (dropOldest(this.#openRequests, thresholds.maxExchanges)) thresholdHits.maxExchanges++
     return token
   }
 
@@ -93,7 +93,7 @@ export class ExchangeRequests {
     return this.#openRequests.size === 0
   }
 
-  get(token: number): OpenRequest | undefined {
+  get(token: number): PendingExchange | undefined {
     return this.#openRequests.get(token)
   }
 
@@ -117,7 +117,7 @@ export class ExchangeRequests {
   /** Starts an exchange with a member. */
   sendDigest(partner: Member, purpose: 'regular' | 'repair', now: number): void {
     const { outbox } = this.#deps
-    const beat = partner.isLive ? undefined : noBeat
+    const beat = partner.isLive ? undefined : noHeartbeat
     const bytes = this.#writeDigest(this.open(partner.name, purpose, now), 0, this.#chooseScope('recent'), now, beat)
     if (bytes.length <= outbox.maxDatagramBytes && outbox.isReachableByUDP(partner))
       outbox.recordDatagramRequest(partner)
@@ -147,9 +147,9 @@ export class ExchangeRequests {
   probe(address: string, now: number): void {
     const { outbox } = this.#deps
     const token = this.open(address, 'probe', now)
-    const full = this.#writeDigest(token, 0, 'all', now, noBeat)
+    const full = this.#writeDigest(token, 0, 'all', now, noHeartbeat)
     const fits = full.length <= outbox.maxDatagramBytes
-    outbox.datagram('repair', address, [fits ? full : this.#writeDigest(token, 0, 'recent', now, noBeat)])
+    outbox.datagram('repair', address, [fits ? full : this.#writeDigest(token, 0, 'recent', now, noHeartbeat)])
   }
 
   /**
@@ -170,7 +170,7 @@ export class ExchangeRequests {
    */
   sendBeacon(address: string, now: number): void {
     this.#deps.outbox.datagram('repair', address, [
-      this.#writeQuery(0, digestFlags.joins | digestFlags.tables, now, noBeat),
+      this.#writeQuery(0, digestFlags.joins | digestFlags.tables, now, noHeartbeat),
     ])
   }
 
@@ -235,7 +235,7 @@ export class ExchangeRequests {
     const writer = outbox.startMessage(Message.digest, undefined, beat)
     const summary = memberList.getSummaryHash(now)
     const room = Math.floor((outbox.maxDatagramBytes - writer.length - 60) / maxEntryBytes)
-    const recent = memberList.othersRecentlyChanged(now)
+    const recent = memberList.getRecentlyChangedPeers(now)
     const listed = scope === 'all' ? [] : recent.reverse().slice(0, room - 1)
     const rest = scope === 'all' ? Infinity : scope === 'datagram' ? room - 1 - listed.length : 0
     writer.varint(token)
@@ -250,13 +250,13 @@ export class ExchangeRequests {
   }
 
   /** Lists up to `rest` logs, continuing along the ring from where the last digest ended. */
-  #writeRange(writer: Writer, rest: number, now: number): void {
+  #writeRange(writer: Writer, maxLogs: number, now: number): void {
     const shared = this.#deps.memberList.advertisedMembers(now)
-    const whole = shared.length <= rest
-    const ordered = whole ? shared : this.#inRingOrder(shared)
-    const covered = ordered.slice(0, rest)
+    const whole = shared.length <= maxLogs
+    const ordered = whole ? shared : this.#sortInRingOrder(shared)
+    const covered = ordered.slice(0, maxLogs)
     const from = whole ? 0 : this.#nextRingPosition
-    const until = whole ? 0 : (ordered[rest] as Member).identity.positions[0]
+    const until = whole ? 0 : (ordered[maxLogs] as Member).identity.positions[0]
     if (!whole) this.#nextRingPosition = until
     writer.u32(from)
     writer.u32(until)
@@ -264,7 +264,7 @@ export class ExchangeRequests {
   }
 
   /** Sorts members in ring order, starting where the last digest ended. */
-  #inRingOrder(members: Member[]): Member[] {
+  #sortInRingOrder(members: Member[]): Member[] {
     const start = this.#nextRingPosition
     const distance = (member: Member): number => (member.identity.positions[0] - start) >>> 0
     return members.sort((a, b) => distance(a) - distance(b))

@@ -1,7 +1,7 @@
 import { dropOldest } from '../../common/pure/bounded.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import type { LegacyMode } from '../bulk/legacy-mode.js'
-import { getMissingRange, versionsLeft, type MissingRange } from '../bulk/missing-range.js'
+import { getMissingRange, countMissingVersions, type MissingRange } from '../bulk/missing-range.js'
 import type { Offers } from '../bulk/offers.js'
 import type { Pulls } from '../bulk/pulls.js'
 import { chooseRepairMode } from '../bulk/repair-mode.js'
@@ -17,7 +17,7 @@ import { ReplicationState } from '../membership/member-state/replication-state.j
 import { supportsPulls, type Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import { portClosedKey } from '../state/closed-key.js'
-import { canAdvance } from '../state/resync.js'
+import { hasApplicableEntries } from '../state/resync.js'
 import type { TableReplication } from '../tables/replication.js'
 import type { Reader, Writer } from '../wire/bytes.js'
 import {
@@ -200,7 +200,7 @@ export class Exchanges {
     const { needs, wants } = this.#compareLogs(digest, header, sender, now)
     const differs = digest.head.summary !== memberList.getSummaryHash(now)
     if (sender !== undefined) {
-      if (digest.tableChecksum !== undefined) tables.compare(sender, digest.tableChecksum, !differs, now)
+      if (digest.tableChecksum !== undefined) tables.compareChecksum(sender, digest.tableChecksum, !differs, now)
       if (!differs) memberList.recordMatchingSummary(sender)
     }
     return { needs, wants, differs }
@@ -255,7 +255,7 @@ export class Exchanges {
       if (!isOlder && !memberList.isForgotten(header.name, header.incarnation, header.beat)) {
         wants.add(id)
         this.#unknownPeers.set(header.name, header.incarnation)
-        if (dropOldest(this.#unknownPeers, thresholds.maxExchanges)) crossings.maxExchanges++
+        if (dropOldest(this.#unknownPeers, thresholds.maxExchanges)) thresholdHits.maxExchanges++
       }
       // The sender's clock was set back, so it doesn't know that it once had a higher incarnation. Send it that
       // incarnation's log so that it finds out.
@@ -273,7 +273,7 @@ export class Exchanges {
       }
       // Skip the log if the sender owns it, or is already receiving it from another peer.
       const isUseful = member !== sender && !entry.incoming && memberList.isAdvertised(member, now)
-      if (isUseful && canAdvance(member, entry)) needs.push(getMissingRange(member, entry))
+      if (isUseful && hasApplicableEntries(member, entry)) needs.push(getMissingRange(member, entry))
     }
     if (range !== undefined) {
       const span = range.from === range.until ? Infinity : (range.until - range.from) >>> 0
@@ -282,7 +282,9 @@ export class Exchanges {
         if ((member.identity.positions[0] - range.from) >>> 0 < span) needs.push({ member, from: 0 })
       }
     }
-    needs.sort((a, b) => Number(b.from === 0) - Number(a.from === 0) || versionsLeft(b) - versionsLeft(a))
+    needs.sort(
+      (a, b) => Number(b.from === 0) - Number(a.from === 0) || countMissingVersions(b) - countMissingVersions(a),
+    )
     return { needs, wants: [...wants] }
   }
 
@@ -346,9 +348,15 @@ export class Exchanges {
       // Leave out the logs of the joining peer's earlier incarnations. They are never sent to it, so it would keep
       // waiting for them.
       const listed = memberList.advertisedMembers(now).filter(({ name }) => name !== partner.name)
-      writeLogList(writer, listed, joining.progress(now), tables.deepChecksum, now)
+      writeLogList(writer, listed, joining.getProgress(now), tables.checksumWithDeletions, now)
     } else if (kind === 'state') {
-      writeLogList(writer, [], { state: joining.progress(now).state, sources: [] }, tables.deepChecksum, now)
+      writeLogList(
+        writer,
+        [],
+        { state: joining.getProgress(now).state, sources: [] },
+        tables.checksumWithDeletions,
+        now,
+      )
     }
   }
 
@@ -383,7 +391,7 @@ export class Exchanges {
 
   #offerMissingRanges({ name, member }: ExchangePartner, needs: readonly MissingRange[], now: number): void {
     const { offers, laggards, flow } = this.#deps
-    const lags = member !== undefined && laggards.current(now).has(member)
+    const lags = member !== undefined && laggards.getLaggards(now).has(member)
     offers.send(name, member, needs, (version) => !lags && flow.isRecent(version, now), now)
   }
 
@@ -421,7 +429,7 @@ export class Exchanges {
         // Treat this as a receipt rather than a request, because the remaining entries are already in flight.
         if (entry.incoming && !isRequest) continue
       }
-      if (!canAdvance(owner, entry)) continue
+      if (!hasApplicableEntries(owner, entry)) continue
       requested.add(owner)
       needs.push(getMissingRange(owner, entry))
     }

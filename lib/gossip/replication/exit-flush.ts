@@ -73,9 +73,7 @@ export class ExitFlush {
     // because a slow receiver drops datagrams.
     if (hasSkipped)
       readers =
-        lastDatagramVersion > acked
-          ? []
-          : broadcast.getHeadsWithAllBatches(acked).filter((each) => heads.includes(each))
+        lastDatagramVersion > acked ? [] : broadcast.getUpToDateRecipients(acked).filter((each) => heads.includes(each))
     // Resent entries go last, so that they can't crowd out the new ones.
     if (readers.length === 0 && this.#resend(acked, arcs, now))
       readers = heads.filter((head) => ackedBy(head) === acked)

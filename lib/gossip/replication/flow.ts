@@ -1,5 +1,5 @@
 import { dropOldest } from '../../common/pure/bounded.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import type { Reader, Writer } from '../wire/bytes.js'
 
 /**
@@ -23,17 +23,17 @@ export const lagThresholdMs = 1_000
  * The lag that a reader's receipt shows is used for `reportTtlMs`, and only the latest `maxReports` readers are
  * tracked.
  */
-const reportTtlMs = 3_000
-const maxReports = 8
+const lagReportTtlMs = 3_000
+const maxLagReports = 8
 /**
  * The rate limit is adjusted at most every `adjustIntervalMs`. It is multiplied by `decreaseFactor` once a majority of
  * readers have been behind `overloadsToSlowDown` times in a row.
  */
 const adjustIntervalMs = 500
-const overloadsToSlowDown = 2
+const overloadsBeforeDecrease = 2
 const decreaseFactor = 0.75
 /** The first rate increase. Each later increase is twice as large, until the rate has to be lowered. */
-const initialIncrease = 8 << 10
+const initialRateIncrease = 8 << 10
 /** After a decrease, the rate limit isn't redistributed with other peers for this long. */
 const sharingCooldownMs = 5_000
 /** A burst is limited to this much time at the current rate, or to `minBurstBytes` if that is larger. */
@@ -58,7 +58,7 @@ export class FlowControl {
   #lastDecreaseAt = -Infinity
   #nextAdjustAt = -Infinity
   #overloadCount = 0
-  #rateIncrease = initialIncrease
+  #rateIncrease = initialRateIncrease
   /** How far behind each reader was at its latest receipt, by peer name. Limited to `maxReports` entries. */
   readonly #lagReports = new Map<string, { readonly reportedLagMs: number; readonly at: number }>()
   /** Records when versions of the local log were sent, oldest first. Limited to `maxUpdateMarks` entries. */
@@ -89,7 +89,7 @@ export class FlowControl {
     if (last !== undefined && now < last.at + checkpointIntervalMs) return
     this.#sendCheckpoints.push({ version, at: now })
     if (this.#sendCheckpoints.length <= thresholds.maxUpdateMarks) return
-    crossings.maxUpdateMarks++
+    thresholdHits.maxUpdateMarks++
     this.#sendCheckpoints.shift()
   }
 
@@ -105,7 +105,7 @@ export class FlowControl {
   }
 
   /** Refills the token bucket, and returns the number of bytes that can be sent now. */
-  allowance(now: number): number {
+  getAvailableBytes(now: number): number {
     this.#tokens = Math.min(this.#burstBytes, this.#tokens + ((now - this.#tokensRefilledAt) * this.#rate) / 1_000)
     this.#tokensRefilledAt = now
     return this.#tokens
@@ -126,7 +126,7 @@ export class FlowControl {
   }
 
   /** Returns the largest message size that the rate limit allows, capped at `max`. */
-  messageBytes(max: number): number {
+  getMaxMessageBytes(max: number): number {
     return Math.min(max, this.#burstBytes)
   }
 
@@ -134,7 +134,7 @@ export class FlowControl {
    * Returns how many bytes can be queued before `set` returns false: one second's worth at the current rate, capped at
    * `max`.
    */
-  backlogBudget(max: number): number {
+  getBacklogLimit(max: number): number {
     return Math.min(max, Math.max(minBurstBytes, this.#rate))
   }
 
@@ -152,18 +152,18 @@ export class FlowControl {
     if (this.isIdle(now)) return
     const sent = this.#sendRateAverage.at(now)
     this.#lagReports.delete(partner)
-    this.#lagReports.set(partner, { reportedLagMs: this.ageAfter(version, now), at: now })
-    dropOldest(this.#lagReports, maxReports)
+    this.#lagReports.set(partner, { reportedLagMs: this.getLagAtVersion(version, now), at: now })
+    dropOldest(this.#lagReports, maxLagReports)
     if (now < this.#nextAdjustAt) return
     this.#nextAdjustAt = now + adjustIntervalMs
     if (!this.#isMajorityBehind(now)) {
       this.#overloadCount = 0
       this.#rate = Math.min(maxRate, this.#rate + this.#rateIncrease)
       this.#rateIncrease = Math.min(maxRate, this.#rateIncrease * 2)
-    } else if (sent >= minRate && ++this.#overloadCount >= overloadsToSlowDown) {
+    } else if (sent >= minRate && ++this.#overloadCount >= overloadsBeforeDecrease) {
       this.#overloadCount = 0
       this.#rate = Math.max(minRate, Math.min(this.#rate, sent) * decreaseFactor)
-      this.#rateIncrease = initialIncrease
+      this.#rateIncrease = initialRateIncrease
       this.#lastDecreaseAt = now
     }
   }
@@ -172,17 +172,19 @@ export class FlowControl {
    * Whether a reader at `version` lags by more than `lagThresholdMs + graceMs`, and this peer writes enough to be the
    * cause.
    */
-  isOverrun(version: number, graceMs: number, now: number): boolean {
-    return !this.isIdle(now) && this.demand(now) >= minRate && this.ageAfter(version, now) > lagThresholdMs + graceMs
+  isReaderOverloaded(version: number, graceMs: number, now: number): boolean {
+    return (
+      !this.isIdle(now) && this.demand(now) >= minRate && this.getLagAtVersion(version, now) > lagThresholdMs + graceMs
+    )
   }
 
   /** Whether all updates after a version were sent within the last `lagThresholdMs`. */
   isRecent(version: number, now: number): boolean {
-    return this.ageAfter(version, now) <= lagThresholdMs
+    return this.getLagAtVersion(version, now) <= lagThresholdMs
   }
 
   /** Returns how long ago the first update after a version was sent, or 0 if there is none. */
-  ageAfter(version: number, now: number): number {
+  getLagAtVersion(version: number, now: number): number {
     for (const checkpoint of this.#sendCheckpoints) if (checkpoint.version > version) return now - checkpoint.at
     return 0
   }
@@ -191,7 +193,7 @@ export class FlowControl {
   lagMs(now: number): number {
     let lagMs = 0
     for (const report of this.#lagReports.values()) {
-      if (report.at >= now - reportTtlMs) lagMs = Math.max(lagMs, report.reportedLagMs)
+      if (report.at >= now - lagReportTtlMs) lagMs = Math.max(lagMs, report.reportedLagMs)
     }
     return lagMs
   }
@@ -200,7 +202,7 @@ export class FlowControl {
     let behind = 0
     let reportCount = 0
     for (const report of this.#lagReports.values()) {
-      if (report.at < now - reportTtlMs) continue
+      if (report.at < now - lagReportTtlMs) continue
       reportCount++
       if (report.reportedLagMs > lagThresholdMs) behind++
     }

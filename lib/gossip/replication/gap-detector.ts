@@ -1,4 +1,4 @@
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import type { LegacyMode } from '../bulk/legacy-mode.js'
 import type { Pulls } from '../bulk/pulls.js'
 import type { GossipConfig } from '../config.js'
@@ -28,7 +28,7 @@ const slowLinkGraceMs = 100
 /** The minimum interval between repairs. The interval doubles each time a repair comes back empty. */
 const minRepairIntervalMs = 100
 /** An unanswered request for specific logs is retried after this delay, for up to `maxAttempts` attempts in total. */
-const retryMs = 100
+const retryDelayMs = 100
 const maxAttempts = 3
 /** After each batch of a bulk transfer, more of the same log is expected for this long. */
 const nextBatchTimeoutMs = 1_000
@@ -90,10 +90,10 @@ export class GapDetector {
    * Counts mismatches with unknown peers since the last periodic exchange. Those beyond `maxUnknownPeers` are ignored.
    */
   #unknownPeerCount = 0
-  #nextRepair = 0
+  #nextRepairAt = 0
   #repairIntervalMs = minRepairIntervalMs
   #measuredGraceMs = minGraceMs
-  #measuredAt = 0
+  #graceMeasuredAt = 0
 
   constructor({ config, memberList, legacyMode, flow, watchlist, pulls, laggards, lagReports, tables }: Deps) {
     this.partnerProgress = new PartnerProgress(memberList)
@@ -160,10 +160,10 @@ export class GapDetector {
   #scheduleMismatch(name: string, mismatch: Mismatch): void {
     const before = this.#mismatches.get(name)
     if (before === undefined) {
-      if (this.#mismatches.size >= thresholds.maxExchanges) return void crossings.maxExchanges++
+      if (this.#mismatches.size >= thresholds.maxExchanges) return void thresholdHits.maxExchanges++
       const isUnknownPeer = this.#memberList.getByName(name) === undefined
       if (isUnknownPeer && ++this.#unknownPeerCount > thresholds.maxUnknownPeers)
-        return void crossings.maxUnknownPeers++
+        return void thresholdHits.maxUnknownPeers++
     }
     // Keep the earlier deadline, so that repeated mismatches can't postpone the repair.
     const due = Math.min(before?.due ?? Infinity, mismatch.due)
@@ -205,7 +205,7 @@ export class GapDetector {
   isMissingLocally(entry: DigestEntry, now: number): boolean {
     const member = this.#memberList.getById(entry.id)
     if (member === undefined) return !this.#memberList.isIgnored(entry.id)
-    return entry.max > member.maxVersion && !member.isIncoming(now) && member !== this.#memberList.self
+    return entry.max > member.maxVersion && !member.hasEntriesInFlight(now) && member !== this.#memberList.self
   }
 
   // ---- entries in flight
@@ -248,7 +248,7 @@ export class GapDetector {
   }
 
   #graceMs(now: number): number {
-    return Math.max(minGraceMs, this.#measuredGraceMs * 2 ** ((this.#measuredAt - now) / graceHalfLifeMs))
+    return Math.max(minGraceMs, this.#measuredGraceMs * 2 ** ((this.#graceMeasuredAt - now) / graceHalfLifeMs))
   }
 
   /**
@@ -257,7 +257,7 @@ export class GapDetector {
    */
   onPrematureRepair(now: number): void {
     this.#measuredGraceMs = Math.min(maxGraceMs, this.#graceMs(now) * 2)
-    this.#measuredAt = now
+    this.#graceMeasuredAt = now
   }
 
   // ---- repairs
@@ -266,12 +266,12 @@ export class GapDetector {
     if (this.#mismatches.size === 0) return Infinity
     let wake = Infinity
     for (const { due } of this.#mismatches.values()) wake = Math.min(wake, due)
-    return Math.max(wake, this.#nextRepair)
+    return Math.max(wake, this.#nextRepairAt)
   }
 
   /** Removes and returns the first mismatch that is due and still unresolved, and delays the next repair. */
   takeRepair(now: number): Repair | undefined {
-    if (now < this.#nextRepair) return undefined
+    if (now < this.#nextRepairAt) return undefined
     for (const [partner, mismatch] of this.#mismatches) {
       if (now < mismatch.due) continue
       this.#mismatches.delete(partner)
@@ -279,7 +279,7 @@ export class GapDetector {
       if (summary !== undefined && this.#memberList.summary.wasRecent(summary)) continue
       const wants = recent?.filter((entry) => this.isMissingLocally(entry, now)).map((entry) => entry.id)
       if (wants?.length === 0) continue
-      this.#nextRepair = now + Math.max(this.#repairIntervalMs, this.#graceMs(now))
+      this.#nextRepairAt = now + Math.max(this.#repairIntervalMs, this.#graceMs(now))
       return { partner, mismatch, wants }
     }
     return undefined
@@ -288,7 +288,7 @@ export class GapDetector {
   /** Schedules a retry of a log request, because the request and its response are datagrams and either can be lost. */
   retry({ partner, mismatch: { recent = [], attempts = 0 } }: Repair, now: number): void {
     if (attempts + 1 < maxAttempts)
-      this.#scheduleMismatch(partner, { due: now + retryMs, recent, attempts: attempts + 1 })
+      this.#scheduleMismatch(partner, { due: now + retryDelayMs, recent, attempts: attempts + 1 })
   }
 
   /** Called when a delta has delivered or requested entries. */

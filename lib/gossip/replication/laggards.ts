@@ -8,7 +8,7 @@ import type { FlowControl } from './flow.js'
 import type { Outbox } from './outbox.js'
 
 /** How long a member must stay behind to become a laggard. A member that has merely stalled catches up sooner. */
-const catchUpMs = 1_000
+const catchUpTimeoutMs = 1_000
 /**
  * A member is allowed this many round trips of extra lag, because an offer, the pull and the next receipt take that
  * long even if the member keeps up.
@@ -72,14 +72,14 @@ export class Laggards {
     const earlier = this.#behindMembers.get(member)
     // A member can catch up between two stalls without sending a receipt. If it now has nearly everything that was
     // written before its previous receipt, restart the measurement of how long it has been behind.
-    const missingSince = now - this.#flow.ageAfter(member.replication.ackedVersion, now)
+    const missingSince = now - this.#flow.getLagAtVersion(member.replication.ackedVersion, now)
     const behind =
-      earlier !== undefined && missingSince + catchUpMs / 2 < earlier.at ? earlier : { since: now, at: now }
+      earlier !== undefined && missingSince + catchUpTimeoutMs / 2 < earlier.at ? earlier : { since: now, at: now }
     behind.at = now
     this.#behindMembers.set(member, behind)
     const before = this.#lagPeriods.get(member)
     const isRelapse = before !== undefined && now < before.until + laggardDurationMs.max
-    if ((!isRelapse && now < behind.since + catchUpMs) || !this.#maySkip(member, now)) return
+    if ((!isRelapse && now < behind.since + catchUpTimeoutMs) || !this.#maySkip(member, now)) return
     const since = isRelapse ? before.since : now
     this.#lagPeriods.set(member, {
       since,
@@ -90,20 +90,20 @@ export class Laggards {
 
   #maySkip(member: Member, now: number): boolean {
     if (!this.#legacyMode.allowsPulls(member)) return false
-    const lagging = this.current(now)
+    const lagging = this.getLaggards(now)
     return lagging.has(member) || lagging.size < Math.min(maxLaggards, this.#memberList.liveCount - 1)
   }
 
   #isBehind(member: Member, now: number): boolean {
     const { roundTripMs = 0 } = member.connection
-    return this.#flow.isOverrun(member.replication.ackedVersion, graceRoundTrips * roundTripMs, now)
+    return this.#flow.isReaderOverloaded(member.replication.ackedVersion, graceRoundTrips * roundTripMs, now)
   }
 
   /**
    * Returns the current laggards. A member stays a laggard until a receipt shows that it has caught up, because a
    * silent member may be receiving nothing.
    */
-  current(now: number): ReadonlySet<Member> {
+  getLaggards(now: number): ReadonlySet<Member> {
     const lagging = this.#laggards
     if (lagging.size === 0) return lagging
     const memberList = this.#memberList
@@ -120,8 +120,8 @@ export class Laggards {
    * Call before broadcasting local entries. Returns the laggards to skip, and schedules an offer message that tells
    * them to pull.
    */
-  skip(now: number): ReadonlySet<Member> {
-    const lagging = this.current(now)
+  skipLaggards(now: number): ReadonlySet<Member> {
+    const lagging = this.getLaggards(now)
     if (lagging.size === 0) return lagging
     for (const member of lagging) {
       this.#skippedMembers.add(member)
@@ -160,7 +160,7 @@ export class Laggards {
   /** The age of the oldest update that any member in `getPersistentlyBehind` is missing. */
   lagMs(now: number): number {
     const ages = this.getPersistentlyBehind(now).map(({ replication }) =>
-      this.#flow.ageAfter(replication.ackedVersion, now),
+      this.#flow.getLagAtVersion(replication.ackedVersion, now),
     )
     return Math.max(0, ...ages)
   }
@@ -168,9 +168,9 @@ export class Laggards {
   /** The laggards, plus the members that have stayed behind but must still receive broadcasts. */
   getPersistentlyBehind(now: number): Member[] {
     const members = [...this.#behindMembers]
-      .filter(([, { since, at }]) => at >= since + catchUpMs)
+      .filter(([, { since, at }]) => at >= since + catchUpTimeoutMs)
       .map(([member]) => member)
     const behind = members.filter((member) => member.isLive && this.#isBehind(member, now))
-    return [...new Set([...this.current(now), ...behind])]
+    return [...new Set([...this.getLaggards(now), ...behind])]
   }
 }

@@ -85,7 +85,7 @@ export class Outbox {
 
   /** Records a datagram that asks for a response. */
   recordDatagramRequest(member: Member): void {
-    if (ConnectionState.countDatagram(member) === maxUnansweredDatagrams) this.udpFailures++
+    if (ConnectionState.recordDatagramRequest(member) === maxUnansweredDatagrams) this.udpFailures++
   }
 
   /** Records a response that arrived by datagram. */
@@ -95,7 +95,7 @@ export class Outbox {
 }
 
 /** Returns a reader for a received message, or undefined if it is a datagram with an invalid checksum. */
-export function openMessage(message: Uint8Array, via: Send['via']): Reader | undefined {
+export function createMessageReader(message: Uint8Array, via: Send['via']): Reader | undefined {
   // Sockets deliver Buffers, whose `subarray` is slow and whose `slice` does not copy.
   const bytes = new Uint8Array(message.buffer, message.byteOffset, message.length)
   if (via === 'stream') return new Reader(bytes)

@@ -2,7 +2,7 @@ import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { DigestEntry } from '../wire/digest.js'
 
-const maxLeads = 256
+const maxTrackedPeers = 256
 
 /** Records that another peer (`partner`) has more of a live owner's log than this peer has. */
 export interface PartnerLead {
@@ -37,7 +37,7 @@ export class PartnerProgress {
     // those that exceed their size limits.
     if (owner === undefined || max <= owner.maxVersion || !owner.isLive || owner === this.#memberList.self) return
     const known = this.#leadsByPartner.get(partner)
-    if (known === undefined ? this.#leadsByPartner.size >= maxLeads : this.#isUnresolved(known)) return
+    if (known === undefined ? this.#leadsByPartner.size >= maxTrackedPeers : this.#isUnresolved(known)) return
     this.#leadsByPartner.set(partner, { partner, owner: owner.name, id, version: owner.maxVersion })
   }
 

@@ -1,6 +1,6 @@
 import { mix32 } from '../../common/pure/hash.js'
 import type { Member } from '../membership/member.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * A single number that summarizes the state of all members: the sum of a hash of each member's ID, version and
@@ -15,8 +15,8 @@ export class Summary {
   /** Whether any member has changed since `#value` was computed. */
   #isStale = false
   readonly #staleMembers = new Set<Member>()
-  #low = 0
-  #high = 0
+  #hashLowBits = 0
+  #hashHighBits = 0
   readonly #history: number[] = []
   #nextHistoryIndex = 0
 
@@ -36,7 +36,7 @@ export class Summary {
     }
     this.#staleMembers.clear()
     this.#isStale = false
-    this.#value = this.#high * 0x1_0000_0000 + this.#low
+    this.#value = this.#hashHighBits * 0x1_0000_0000 + this.#hashLowBits
     this.#addToHistory()
     return this.#value
   }
@@ -51,14 +51,14 @@ export class Summary {
     const { id } = member.identity
     const low = mix32((id >>> 0) ^ mix32(summaryState >>> 0) ^ Math.floor(summaryState / 0x1_0000_0000))
     const high = mix32(low ^ Math.floor(id / 0x1_0000_0000)) & 0xffff
-    this.#low = (this.#low + sign * low) >>> 0
-    this.#high = (this.#high + sign * high) & 0xffff
+    this.#hashLowBits = (this.#hashLowBits + sign * low) >>> 0
+    this.#hashHighBits = (this.#hashHighBits + sign * high) & 0xffff
   }
 
   #addToHistory(): void {
     const { maxSummaries } = thresholds
     if (this.#value === this.#history[(this.#nextHistoryIndex + maxSummaries - 1) % maxSummaries]) return
-    if (this.#nextHistoryIndex < this.#history.length) crossings.maxSummaries++
+    if (this.#nextHistoryIndex < this.#history.length) thresholdHits.maxSummaries++
     this.#history[this.#nextHistoryIndex] = this.#value
     this.#nextHistoryIndex = (this.#nextHistoryIndex + 1) % maxSummaries
   }

@@ -1,6 +1,6 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { Malformed, noBytes, Reader, Writer } from '../wire/bytes.js'
-import { type Entry, Kind, maxKind, reservedPrefixLength, timedFlag } from '../state/entry.js'
+import { type Entry, Kind, maxKind, reservedPrefixLength, ttlFlag } from '../state/entry.js'
 import { areEqual, AuditPaths, leafPrefix, MerkleTree } from './merkle.js'
 import { maxCertificateBytes, hashBytes, saltBytes, maxSignatureBytes } from './signature-provider.js'
 import type { SignatureProvider, Signer, Verifier } from './signature-provider.js'
@@ -154,7 +154,9 @@ export class LogSignature {
     const salt = this.provider.salt()
     signedFields.raw(salt)
     const head = signedFields.take()
-    const leaves = entries.map((entry) => (entry.isSuperseded ? replacedLeaf : this.#hashStoredEntry(entry, salt)))
+    const leaves = entries.map((entry) =>
+      entry.isSuperseded ? replacedEntryLeafHash : this.#hashStoredEntry(entry, salt),
+    )
     const tree = new MerkleTree(leaves, this.provider)
     const signature = (this.#signer as Signer).sign(this.#buildStatement(head, tree.root))
     const signedHead = new SignedHead(concat([head, signature]))
@@ -175,11 +177,11 @@ export class LogSignature {
     const { kind, lifetimeMs, valueEnd } = parseTrailer(entry)
     const value = entry.chunk?.bytes.subarray(entry.offset, valueEnd) as Uint8Array
     const { version, sequence, key } = entry
-    return this.leaf({ kind, lifetimeMs, version, sequence, key, value }, salt)
+    return this.hashLeaf({ kind, lifetimeMs, version, sequence, key, value }, salt)
   }
 
   /** Computes the Merkle leaf hash of an entry. */
-  leaf(fields: SignedFields, salt: Uint8Array): Uint8Array {
+  hashLeaf(fields: SignedFields, salt: Uint8Array): Uint8Array {
     scratch.u8(leafPrefix)
     scratch.raw(salt)
     scratch.u8(fields.kind)
@@ -226,8 +228,8 @@ export class EntryProofs {
   write(writer: Writer, entry: Entry, previous: number, now: number): void {
     const { bytes } = entry.chunk as { bytes: Uint8Array }
     const { kind, lifetimeMs, valueEnd, siblingsAt, signedHeadAt, end } = parseTrailer(entry)
-    const isTimed = (kind & timedFlag) !== 0
-    const plain = kind & ~timedFlag
+    const isTimed = (kind & ttlFlag) !== 0
+    const plain = kind & ~ttlFlag
     writer.u8(kind)
     writer.varint(entry.version - previous)
     if (plain <= Kind.event) writer.text(entry.key)
@@ -252,7 +254,7 @@ export class EntryProofs {
     const isFirst = this.#readSignedHead(reader) || this.#paths.isAtFirstLeaf
     const signature = this.#signature as LogSignature
     const signedHead = this.#signedHead
-    const leaf = signature.leaf(fields, signedHead.salt)
+    const leaf = signature.hashLeaf(fields, signedHead.salt)
     const isOfTree = this.#paths.read(reader, this.#getIndexInBatch(fields.version), leaf, signature.provider)
     if (!isOfTree || (isFirst && !signature.accept(signedHead, this.#paths.root))) {
       throw new Malformed('not signed by the owner of the log', 'security')
@@ -358,7 +360,7 @@ export class ProofChecker {
     const index = fields.version - (signedHead.head - signedHead.count) - 1
     if (index < 0 || index >= signedHead.count) return false
     const paths = new AuditPaths(signedHead.count)
-    paths.read(reader, index, signature.leaf(fields, signedHead.salt), signature.provider)
+    paths.read(reader, index, signature.hashLeaf(fields, signedHead.salt), signature.provider)
     const before = this.#lastVerifiedBatch
     if (before !== undefined && areEqual(before.signedHead, signedHead.bytes)) return areEqual(before.root, paths.root)
     if (!signature.accept(signedHead, paths.root)) return false
@@ -387,7 +389,7 @@ export function readSignatureHeader(reader: Reader, isFirst: boolean): Signature
 /** Encodes a local value that hasn't been signed yet in the storage format of signed logs. */
 export function encodeUnsigned(value: BorrowedBytes, kind: Kind, lifetimeMs: number): BorrowedBytes {
   const isTimed = kind !== Kind.tombstone && lifetimeMs !== Infinity
-  const tail = isTimed ? { kind: kind | timedFlag, lifetimeMs: Math.ceil(lifetimeMs) } : { kind, lifetimeMs: 0 }
+  const tail = isTimed ? { kind: kind | ttlFlag, lifetimeMs: Math.ceil(lifetimeMs) } : { kind, lifetimeMs: 0 }
   return appendTrailer(value, 0, value.length, { ...tail, siblings: [], signedHead: undefined })
 }
 
@@ -446,4 +448,4 @@ function concat(parts: readonly Uint8Array[]): Uint8Array {
 
 const scratch = new Writer()
 /** The leaf hash used for an entry that was replaced before it was signed. */
-const replacedLeaf = new Uint8Array(hashBytes)
+const replacedEntryLeafHash = new Uint8Array(hashBytes)

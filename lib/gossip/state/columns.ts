@@ -1,5 +1,5 @@
 import { assert } from '../../common/pure/checks.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * A growable array of numbers (cells), stored in pages. The first page doubles until it reaches the full page size, and
@@ -37,7 +37,7 @@ abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
     page.set(oldPage)
     page[offsetInPage(index)] = value
     pages[pageOf(index)] = page
-    if (pageOf(index) > 0) crossings.pageBits++
+    if (pageOf(index) > 0) thresholdHits.pageBits++
   }
 
   /** Frees the cells at index `length` and above. */

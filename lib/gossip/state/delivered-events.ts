@@ -1,7 +1,7 @@
 import { dropOldest } from '../../common/pure/bounded.js'
 import { Reader, Writer } from '../wire/bytes.js'
 import { getIdentity } from '../identity.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * The key under which a peer lists its earlier incarnations whose events it has carried over, with the same sequence
@@ -53,7 +53,7 @@ export class DeliveredEvents {
       if (until > now && this.#unexpiredByLogId.size <= this.#maxUnexpired) continue
       this.#unexpiredByLogId.delete(id)
       this.#expiredByLogId.set(id, sequence)
-      if (dropOldest(this.#expiredByLogId, thresholds.maxForgottenMembers)) crossings.maxForgottenMembers++
+      if (dropOldest(this.#expiredByLogId, thresholds.maxForgottenMembers)) thresholdHits.maxForgottenMembers++
     }
   }
 

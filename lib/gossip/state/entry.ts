@@ -22,19 +22,19 @@ export type Kind = (typeof Kind)[keyof typeof Kind]
 export const maxKind = Kind.leave
 
 /** Added to the kind on the wire if the entry has a TTL. */
-export const timedFlag = 0x80
+export const ttlFlag = 0x80
 
 /**
  * The wire kinds of the placeholders that are sent instead of a value or event that exceeds one of the receiver's size
  * limits. They are sent only to receivers that have announced the `omissions` extension.
  */
-export const omittedSet = 0x7d
-export const omittedEvent = 0x7e
+export const omittedSetKind = 0x7d
+export const omittedEventKind = 0x7e
 
 /** Decodes the kind from the first byte of a record. */
 export function decodeKind(head: number): number {
-  const kind = head & ~timedFlag
-  return kind === omittedSet ? Kind.set : kind === omittedEvent ? Kind.event : kind
+  const kind = head & ~ttlFlag
+  return kind === omittedSetKind ? Kind.set : kind === omittedEventKind ? Kind.event : kind
 }
 
 const reservedPrefix = '\0\u0001'

@@ -4,14 +4,14 @@ import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { Column, FloatColumn } from './columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, type Kind, type ValueChunk } from './entry.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { createChunk } from './value-heap.js'
 
 /**
  * Each event occupies `cellsPerEvent` cells in {@link EventBlock.numbers}, and as many in {@link EventBlock.locations}.
  * `column` is the index of each field within those cells.
  */
-const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
+const fieldIndex = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
 const cellsPerEvent = 3
 /** The kind value that marks a dropped event. */
 const droppedKind = 0xff
@@ -87,7 +87,7 @@ export class EventLog {
     if (message.length < thresholds.minSharedBytes || this.#signed) return this.append(entry, message, start, end)
     let block = this.#blocks[this.#blocks.length - 1]
     if (block?.chunk.bytes !== message) {
-      crossings.minSharedBytes++
+      thresholdHits.minSharedBytes++
       block = this.#startBlock(message, 'message')
     }
     this.#addToBlock(block, entry, start, end - start)
@@ -121,7 +121,7 @@ export class EventLog {
     while (this.bytes > maxBytes) {
       const block = this.#blocks[0] as EventBlock
       if (block.count === 1 && this.#blocks.length === 1) return
-      if (block.numbers.at(block.head * cellsPerEvent + column.version) > version) return
+      if (block.numbers.at(block.head * cellsPerEvent + fieldIndex.version) > version) return
       this.#dropEvent(block, block.head)
       if (block.count === 0) this.#blocks.shift()
     }
@@ -147,13 +147,13 @@ export class EventLog {
   replaceValue(version: number, value: BorrowedBytes): void {
     const { block, index } = this.#findFirstAfter(version - 1)
     const at = index * cellsPerEvent
-    if (block === undefined || block.numbers.at(at + column.version) !== version) return
-    if (block.locations.at(at + column.kind) === droppedKind) return
-    const growth = value.length - block.locations.at(at + column.length)
+    if (block === undefined || block.numbers.at(at + fieldIndex.version) !== version) return
+    if (block.locations.at(at + fieldIndex.kind) === droppedKind) return
+    const growth = value.length - block.locations.at(at + fieldIndex.length)
     reserve(block, value.length)
     const { chunk } = block
-    block.locations.set(at + column.offset, chunk.used)
-    block.locations.set(at + column.length, value.length)
+    block.locations.set(at + fieldIndex.offset, chunk.used)
+    block.locations.set(at + fieldIndex.length, value.length)
     chunk.bytes.set(value, chunk.used)
     chunk.used += value.length
     chunk.live += growth
@@ -182,7 +182,7 @@ export class EventLog {
     const found: Entry[] = []
     for (const block of this.#blocks) {
       for (let i = block.head; i < block.keys.length; i++) {
-        const kind = block.locations.at(i * cellsPerEvent + column.kind)
+        const kind = block.locations.at(i * cellsPerEvent + fieldIndex.kind)
         if (kind >= minKind && kind <= maxKind) found.push(entryAt(block, i) as Entry)
       }
     }
@@ -197,12 +197,12 @@ export class EventLog {
       let found = 0
       let live = 0
       for (let i = 0, at = 0; i < keys.length; i++, at += cellsPerEvent) {
-        assert(numbers.at(at + column.version) > previous, 'the versions of events rise')
-        previous = numbers.at(at + column.version)
-        if (locations.at(at + column.kind) === droppedKind) continue
-        const length = locations.at(at + column.length)
-        assert(locations.at(at + column.offset) + length <= chunk.bytes.length, 'an event lies within its block')
-        assert(i >= head && numbers.at(at + column.deadline) >= dueAt, 'a block knows its first and its next event')
+        assert(numbers.at(at + fieldIndex.version) > previous, 'the versions of events rise')
+        previous = numbers.at(at + fieldIndex.version)
+        if (locations.at(at + fieldIndex.kind) === droppedKind) continue
+        const length = locations.at(at + fieldIndex.length)
+        assert(locations.at(at + fieldIndex.offset) + length <= chunk.bytes.length, 'an event lies within its block')
+        assert(i >= head && numbers.at(at + fieldIndex.deadline) >= dueAt, 'a block knows its first and its next event')
         found++
         live += length
         total.bytes += entryOverheadBytes + (keys[i] as string).length + length
@@ -227,8 +227,8 @@ export class EventLog {
     const block = this.#blocks[this.#blocks.length - 1]
     const { maxBlockEvents, maxBlockBytes } = thresholds
     if (block !== undefined && !block.usesMessageBuffer) {
-      if (block.keys.length >= maxBlockEvents) crossings.maxBlockEvents++
-      else if (block.chunk.used + length > maxBlockBytes) crossings.maxBlockBytes++
+      if (block.keys.length >= maxBlockEvents) thresholdHits.maxBlockEvents++
+      else if (block.chunk.used + length > maxBlockBytes) thresholdHits.maxBlockBytes++
       else {
         reserve(block, length)
         return block
@@ -267,8 +267,8 @@ export class EventLog {
     const { numbers, locations, keys } = block
     let dueAt = Infinity
     for (let i = block.head; i < keys.length; i++) {
-      if (locations.at(i * cellsPerEvent + column.kind) === droppedKind) continue
-      const deadline = numbers.at(i * cellsPerEvent + column.deadline)
+      if (locations.at(i * cellsPerEvent + fieldIndex.kind) === droppedKind) continue
+      const deadline = numbers.at(i * cellsPerEvent + fieldIndex.deadline)
       if (deadline <= now) this.#dropEvent(block, i)
       else if (deadline < dueAt) dueAt = deadline
     }
@@ -277,13 +277,13 @@ export class EventLog {
 
   #dropEvent(block: EventBlock, index: number): void {
     const { locations, keys, chunk } = block
-    const length = locations.at(index * cellsPerEvent + column.length)
-    locations.set(index * cellsPerEvent + column.kind, droppedKind)
+    const length = locations.at(index * cellsPerEvent + fieldIndex.length)
+    locations.set(index * cellsPerEvent + fieldIndex.kind, droppedKind)
     this.bytes -= entryOverheadBytes + (keys[index] as string).length + length
     this.#valueBytes -= length
     chunk.live -= length
     block.count--
-    while (block.head < keys.length && locations.at(block.head * cellsPerEvent + column.kind) === droppedKind)
+    while (block.head < keys.length && locations.at(block.head * cellsPerEvent + fieldIndex.kind) === droppedKind)
       block.head++
   }
 
@@ -311,14 +311,14 @@ export class EventLog {
   #findFirstAfter(version: number): { block: EventBlock | undefined; index: number; at: number } {
     let at = this.#blocks.length - 1
     // Most callers ask for the newest events.
-    while (at > 0 && (this.#blocks[at] as EventBlock).numbers.at(column.version) > version) at--
+    while (at > 0 && (this.#blocks[at] as EventBlock).numbers.at(fieldIndex.version) > version) at--
     const block = this.#blocks[at]
     if (block === undefined) return { block, index: 0, at }
     let low = block.head
     let high = block.keys.length
     while (low < high) {
       const middle = (low + high) >> 1
-      if (block.numbers.at(middle * cellsPerEvent + column.version) <= version) low = middle + 1
+      if (block.numbers.at(middle * cellsPerEvent + fieldIndex.version) <= version) low = middle + 1
       else high = middle
     }
     const next = low === block.keys.length ? this.#blocks[at + 1] : undefined
@@ -336,12 +336,12 @@ function isSparse({ chunk, count }: EventBlock): boolean {
 function append(block: EventBlock, entry: Entry, offset: number, length: number): void {
   const at = block.keys.push(entry.key) * cellsPerEvent - cellsPerEvent
   const { numbers, locations } = block
-  numbers.set(at + column.version, entry.version)
-  locations.set(at + column.kind, entry.kind)
-  numbers.set(at + column.deadline, entry.deadline)
-  numbers.set(at + column.sequence, entry.sequence)
-  locations.set(at + column.offset, offset)
-  locations.set(at + column.length, length)
+  numbers.set(at + fieldIndex.version, entry.version)
+  locations.set(at + fieldIndex.kind, entry.kind)
+  numbers.set(at + fieldIndex.deadline, entry.deadline)
+  numbers.set(at + fieldIndex.sequence, entry.sequence)
+  locations.set(at + fieldIndex.offset, offset)
+  locations.set(at + fieldIndex.length, length)
   block.chunk.live += length
   block.count++
   if (entry.deadline < block.dueAt) block.dueAt = entry.deadline
@@ -361,12 +361,12 @@ function reserve(block: EventBlock, length: number): void {
 function entryAt(block: EventBlock, index: number): Entry | undefined {
   const { numbers, locations, keys, chunk } = block
   const at = index * cellsPerEvent
-  const kind = locations.at(at + column.kind)
+  const kind = locations.at(at + fieldIndex.kind)
   if (kind === droppedKind) return undefined
-  const version = numbers.at(at + column.version)
-  const entry = new Entry(kind as Kind, keys[index] as string, version, numbers.at(at + column.deadline))
-  entry.sequence = numbers.at(at + column.sequence)
-  pointToValue(entry, chunk, locations.at(at + column.offset), locations.at(at + column.length))
+  const version = numbers.at(at + fieldIndex.version)
+  const entry = new Entry(kind as Kind, keys[index] as string, version, numbers.at(at + fieldIndex.deadline))
+  entry.sequence = numbers.at(at + fieldIndex.sequence)
+  pointToValue(entry, chunk, locations.at(at + fieldIndex.offset), locations.at(at + fieldIndex.length))
   return entry
 }
 

@@ -1,5 +1,5 @@
 import { checkAfterChange } from '../../common/pure/checks.js'
-import { chargedSteps, Slices } from '../../common/pure/slices.js'
+import { getTotalStepCost, Slices } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { type TimeBucketItem, TimeBuckets } from '../../common/pure/time-buckets.js'
 
@@ -22,8 +22,8 @@ export interface TimerOwner {
 }
 
 class LinkedTimer implements Timer, TimeBucketItem {
-  previousTimed: TimeBucketItem | undefined
-  nextTimed: TimeBucketItem | undefined
+  previousInBucket: TimeBucketItem | undefined
+  nextInBucket: TimeBucketItem | undefined
   readonly owner: TimerOwner
   readonly deadline: number
   row: number
@@ -74,8 +74,8 @@ export class Expiry {
    */
   run(now: number): void {
     const maxSteps = thresholds.sliceSteps + (this.#extraSteps ?? 0)
-    const before = chargedSteps()
-    for (let steps = 0; steps + chargedSteps() - before < maxSteps && this.nextDue <= now; steps++) {
+    const before = getTotalStepCost()
+    for (let steps = 0; steps + getTotalStepCost() - before < maxSteps && this.nextDue <= now; steps++) {
       const timer = this.#timers.first as LinkedTimer
       this.cancel(timer)
       timer.owner.expire(timer, now)

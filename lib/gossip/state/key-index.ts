@@ -1,13 +1,13 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
-import { chargeKey, shouldYieldAfterRow, type Slices, type Steps } from '../../common/pure/slices.js'
+import { addKeyCost, shouldYieldAfterRow, type Slices, type Steps } from '../../common/pure/slices.js'
 import { Column, offsetInPage } from './columns.js'
 import { maxWireKeyBytes } from '../config.js'
 import type { Entry } from './entry.js'
 import { KeyBytes } from './key-bytes.js'
 import { RowRemap, iterateRows, type NumberedRows, type RowMapping } from './row-remap.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 const minSlots = 16
 /** The approximate memory used by a row, excluding its key, in this index and in the owner's columns. */
@@ -135,7 +135,7 @@ export class KeyIndex implements NumberedRows {
       for (const last = writeText(key.slice(i), bytes, end); end < last; end++)
         hash = mixByte(hash, bytes[end] as number)
     }
-    chargeKey(end - offset)
+    addKeyCost(end - offset)
     this.#cachedKey = key
     this.#cachedKeyStart = start
     this.#cachedKeyEnd = start + end - offset
@@ -241,7 +241,7 @@ export class KeyIndex implements NumberedRows {
     const start = this.#cells.at(2 * row)
     const length = this.#cells.at(2 * row + 2) - start
     const offset = offsetInPage(start)
-    chargeKey(length)
+    addKeyCost(length)
     return decodeText(this.#bytes.page(start), offset, offset + length)
   }
 
@@ -249,20 +249,20 @@ export class KeyIndex implements NumberedRows {
   pointToKey(entry: Entry, row: number): void {
     const start = this.#cells.at(2 * row)
     const length = this.#cells.at(2 * row + 2) - start
-    chargeKey(length)
+    addKeyCost(length)
     entry.keyPage = this.#bytes.page(start)
     entry.keyStart = offsetInPage(start)
     entry.keyEnd = entry.keyStart + length
   }
 
-  keyBytesAt(row: number): number {
+  keyLengthAt(row: number): number {
     return this.#cells.at(2 * row + 2) - this.#cells.at(2 * row)
   }
 
   /** Writes a row's key as a length-prefixed string. */
   writeKey(row: number, writer: Writer): void {
     const start = this.#cells.at(2 * row)
-    writer.bytes(this.#bytes.page(start), offsetInPage(start), offsetInPage(start) + this.keyBytesAt(row))
+    writer.bytes(this.#bytes.page(start), offsetInPage(start), offsetInPage(start) + this.keyLengthAt(row))
   }
 
   #fitsInPage(start: number, end: number): boolean {
@@ -294,7 +294,7 @@ export class KeyIndex implements NumberedRows {
   redirectIterators(next: RowMapping): void {
     assert(!this.isCompacting, 'an index ends between its compactions')
     const remap = this.#remap
-    for (; remap.reached < this.#rowCount; remap.reached++) if (this.has(remap.reached)) remap.keepCurrentRow()
+    for (; remap.nextOldRow < this.#rowCount; remap.nextOldRow++) if (this.has(remap.nextOldRow)) remap.keepCurrentRow()
     remap.next = next
   }
 
@@ -306,7 +306,7 @@ export class KeyIndex implements NumberedRows {
     const bytes = this.#bytes.page(start)
     let same = 0
     while (same < prefix.length && bytes[offsetInPage(start) + same] === prefix.charCodeAt(same)) same++
-    return same === prefix.length && same <= this.keyBytesAt(row)
+    return same === prefix.length && same <= this.keyLengthAt(row)
   }
 
   /**
@@ -315,18 +315,18 @@ export class KeyIndex implements NumberedRows {
    */
   *#compact(): Steps {
     do {
-      crossings.minDeletedBytes++
+      thresholdHits.minDeletedBytes++
       const remap = this.#remap
-      while (remap.reached < this.#rowCount) {
+      while (remap.nextOldRow < this.#rowCount) {
         // Finish any rehash first, because it can't handle rows that move.
         if (this.#continueRehash()) {
           yield
           continue
         }
-        const row = remap.reached
+        const row = remap.nextOldRow
         const isKept = this.has(row)
         if (isKept) this.#moveKey(row, remap.keepCurrentRow())
-        remap.reached++
+        remap.nextOldRow++
         if (isKept || shouldYieldAfterRow(row)) yield
       }
       this.#truncate(remap.count)
@@ -341,8 +341,8 @@ export class KeyIndex implements NumberedRows {
     const cells = this.#cells
     const hash = cells.at(2 * from + 1)
     const at = cells.at(2 * to)
-    const length = this.keyBytesAt(from)
-    chargeKey(length)
+    const length = this.keyLengthAt(from)
+    addKeyCost(length)
     this.#bytes.move(cells.at(2 * from), at, length)
     cells.set(2 * from + 1, deletedHash)
     cells.set(2 * to + 1, hash)
@@ -423,7 +423,7 @@ export class KeyIndex implements NumberedRows {
     for (let row = 0; row < this.#rowCount; row++) {
       const start = this.#cells.at(2 * row)
       const end = this.#cells.at(2 * row + 2)
-      const isInGap = row >= this.#remap.count && row < this.#remap.reached
+      const isInGap = row >= this.#remap.count && row < this.#remap.nextOldRow
       assert(isInGap ? !this.has(row) : this.#fitsInPage(start, end), 'the keys of an index lie end to end')
       if (!this.has(row)) {
         deletedBytes += rowOverheadBytes + end - start

@@ -18,7 +18,7 @@ import type { AllowedOmissions, LogOpening, ReceivedRecord } from '../wire/recor
 import { Entry, isInternalKey, isTableKey, Kind, maxKind, noEntries } from './entry.js'
 import { EventLog } from './event-log.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
-import { KeyedEntries, sizeOfValue, type KeyedLimits, type KeyedOwner } from './keyed-entries.js'
+import { KeyedEntries, sizeOfValue, type KeyedEntriesLimits, type KeyedEntriesOwner } from './keyed-entries.js'
 import { createOmission, Omissions } from './omissions.js'
 import type { EntryLimits, Omission, OmissionCause, OmissionAwareReceiver } from './omissions.js'
 import { Resync, type LogPosition } from './resync.js'
@@ -28,7 +28,7 @@ import { Resync, type LogPosition } from './resync.js'
  * repair instead.
  */
 const minTableRecordCapacity = 128 << 20
-const manyRecordsBytes = 16 << 10
+const manyRecordsThresholdBytes = 16 << 10
 
 /** Each new entry can cause two steps of background work later: expiring it, and garbage-collecting its tombstone. */
 const cleanupStepsPerEntry = 2
@@ -59,7 +59,7 @@ export interface KeyLogListener {
 }
 
 /** The size limits of one log, and how long it keeps tombstones. */
-export interface KeyLogLimits extends EntryLimits, KeyedLimits {
+export interface KeyLogLimits extends EntryLimits, KeyedEntriesLimits {
   readonly maxEventBytes: number
 }
 
@@ -73,7 +73,7 @@ export interface KeyLogLimits extends EntryLimits, KeyedLimits {
  * This class encodes and applies deltas. `local-key-log.ts` adds local writes, `keyed-entries.ts` expires values and
  * collects tombstones, and `resync.ts` explains how a replica recovers if it may have missed a deletion.
  */
-export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
+export class KeyLog implements LogPosition, KeyedEntriesOwner, TimerOwner {
   /** Name of the owner. Only the local peer's own name can change, when it starts under another address. */
   name: string
   maxVersion = 0
@@ -90,7 +90,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   /** The latest expiry time of any event received. */
   latestEventDeadline = -Infinity
   /** The highest version that any sender has reported. The replica is complete when it reaches this version. */
-  highestReported = 0
+  highestReportedVersion = 0
   /** The latest version at which this replica was known to have all of its owner's keys. */
   completeVersion = 0
   /**
@@ -220,7 +220,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * table repair.
    */
   get hasManyRecords(): boolean {
-    return this.tableRecordBytes >= manyRecordsBytes
+    return this.tableRecordBytes >= manyRecordsThresholdBytes
   }
 
   /** The number of bytes that a key counts toward `maxStateBytes`, or 0 if it has no value. */
@@ -233,12 +233,12 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * out because of its size limits, or that didn't fit here before at least half of `maxStateBytes` was freed.
    */
   get canRecoverOmissions(): boolean {
-    const hasRoom = this.valueBytes <= (this.#omissions?.fullAtBytes ?? -Infinity) - this.limits.maxStateBytes / 2
-    return (hasRoom || (this.#omissions?.inherited.size ?? 0) > 0) && this.#isComplete
+    const hasRoom = this.valueBytes <= (this.#omissions?.bytesWhenLastFull ?? -Infinity) - this.limits.maxStateBytes / 2
+    return (hasRoom || (this.#omissions?.keysOmittedByRelay.size ?? 0) > 0) && this.#isComplete
   }
 
   get #isComplete(): boolean {
-    return this.#resync?.isRunning !== true && this.maxVersion >= this.highestReported
+    return this.#resync?.isRunning !== true && this.maxVersion >= this.highestReportedVersion
   }
 
   /** Whether the log has entries that a resync could remove. */
@@ -329,15 +329,15 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.#resyncCleanupTask?.return()
     this.keyed.clear()
     this.#resync = undefined
-    this.highestReported = 0
-    this.unconfirmAll()
+    this.highestReportedVersion = 0
+    this.markAllUnconfirmed()
   }
 
   /** Prepares for version numbers to restart. Events are dropped, and values stay readable but are no longer sent. */
-  protected unconfirmAll(): void {
+  protected markAllUnconfirmed(): void {
     this.#omissions = undefined
     this.#recordsDroppedUntil = this.#recordsDropTarget = this.lastAppVersion = 0
-    this.keyed.unconfirmAll()
+    this.keyed.markAllUnconfirmed()
     this.#clearEvents()
   }
 
@@ -358,8 +358,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * Returns the highest version that a delta after `from` can cover for this receiver, given the entries that weren't
    * stored here; see {@link Omissions}.
    */
-  completeUntil(from: number, receiver: OmissionAwareReceiver | undefined): number {
-    return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
+  getLastSendableVersion(from: number, receiver: OmissionAwareReceiver | undefined): number {
+    return Math.min(this.maxVersion, this.#omissions?.getLastSendableVersion(from, receiver) ?? Infinity)
   }
 
   /**
@@ -367,10 +367,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * new. A replica that is still in its initial sync therefore reports at least the version that the log had when it
    * was discovered.
    */
-  reportedVersion(from: number, receiver: OmissionAwareReceiver | undefined): number {
-    const version = this.completeUntil(from, receiver)
+  getVersionToReport(from: number, receiver: OmissionAwareReceiver | undefined): number {
+    const version = this.getLastSendableVersion(from, receiver)
     const isPartial = from === 0 && this.isFirstCopy && version === this.maxVersion
-    return isPartial ? Math.max(version, Math.min(this.discoveryVersion, this.highestReported)) : version
+    return isPartial ? Math.max(version, Math.min(this.discoveryVersion, this.highestReportedVersion)) : version
   }
 
   /** Returns the last version before the log's first event, or `version` if that is lower. */
@@ -404,7 +404,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     let keyed = nextKeyed()
     let event = nextEvent()
     let last = from
-    let reached = this.completeUntil(from, receiver)
+    let reached = this.getLastSendableVersion(from, receiver)
     if (untilVersion !== undefined && untilVersion < reached) reached = untilVersion
     for (;;) {
       const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
@@ -443,7 +443,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     const old = { hasEntries: this.hasEntries, bytes: Math.min(this.valueBytes, 2 * this.limits.maxStateBytes) }
     this.#resync ??= new Resync()
     this.#resync.start(version, old)
-    this.unconfirmAll()
+    this.markAllUnconfirmed()
     this.gcVersion = gc
     this.maxVersion = 0
   }
@@ -454,7 +454,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    */
   #removeInheritedOmissions(): number {
     let first = Infinity
-    for (const [version, key] of this.#omissions?.inherited ?? []) {
+    for (const [version, key] of this.#omissions?.keysOmittedByRelay ?? []) {
       const held = this.keyed.get(key)
       if (held?.version === version) this.keyed.delete(held)
       first = Math.min(first, version)
@@ -507,14 +507,14 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     const entry = new Entry(kind, key, version, deadline)
     entry.sequence = sequence
     const isRecord = kind === Kind.set && isTableKey(key)
-    if (isRecord && (cause !== undefined || !this.#hasRoomForRecord(length))) this.listener.tableRecordMissed(this)
+    if (isRecord && (cause !== undefined || !this.#canStoreTableRecord(length))) this.listener.tableRecordMissed(this)
     else if (cause !== undefined)
       this.#storeWithoutValue(entry, createOmission(entry, source, start, length, valueBytes), cause, now)
     else if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
     else this.#applyKeyedEntry(entry, length === 0 ? noBytes : reader.view(start, length), proven, now)
   }
 
-  #hasRoomForRecord(bytes: number): boolean {
+  #canStoreTableRecord(bytes: number): boolean {
     return this.tableRecordBytes + bytes <= Math.max(2 * this.limits.maxStateBytes, minTableRecordCapacity)
   }
 
@@ -553,12 +553,12 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    */
   finishDelta(to: number, latest: number, eventSequence: number | undefined, isComplete = false): void {
     this.#advanceVersion(to)
-    this.highestReported = Math.max(this.highestReported, latest)
-    if (isComplete && to >= this.highestReported) this.completeVersion = to
+    this.highestReportedVersion = Math.max(this.highestReportedVersion, latest)
+    if (isComplete && to >= this.highestReportedVersion) this.completeVersion = to
     if (eventSequence === undefined || to < this.maxVersion) return
     // End a resync only once it has reached the highest reported version. Senders skip overwritten entries, so before
     // that, a key that hasn't arrived may have been overwritten rather than deleted.
-    if (this.#resync?.isRunning === true && to >= this.highestReported) {
+    if (this.#resync?.isRunning === true && to >= this.highestReportedVersion) {
       this.#resync.end()
       this.#expiry.slices.add((this.#resyncCleanupTask = this.#removeUnconfirmed(this.#resync)))
     }
@@ -599,7 +599,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     const { keyed } = this
     const before = keyed.get(key)
     const growth = entry.deadline > now ? sizeOfValue(entry) - sizeOfValue(before) : 0
-    if (growth > 0 && !this.#hasRoom(key, this.valueBytes + growth)) {
+    if (growth > 0 && !this.#canGrowTo(key, this.valueBytes + growth)) {
       return this.#dropValueWhenFull(entry, before, createOmission(entry, stored, 0, length, length), now)
     }
     const isRepeated = before !== undefined && before.version === entry.version
@@ -633,7 +633,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * Whether this replica may grow to `bytes`. It allows more than `maxStateBytes`, because a replica can temporarily be
    * larger than the owner's log while deletions are in flight.
    */
-  #hasRoom(key: string, bytes: number): boolean {
+  #canGrowTo(key: string, bytes: number): boolean {
     const { maxStateBytes } = this.limits
     if (bytes <= maxStateBytes) return true
     const room = 2 * maxStateBytes + (this.#resync?.extraBytes ?? 0)
@@ -685,15 +685,15 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
 
   // ---- `KeyedOwner` callbacks
 
-  valueExpired(entry: Entry): void {
+  onValueExpired(entry: Entry): void {
     this.listener.expired(this, entry)
   }
 
-  entryReplaced(version: number): void {
+  onEntryReplaced(version: number): void {
     this.#omissions?.onEntryReplaced(version)
   }
 
-  tombstoneCollected(version: number, now: number): void {
+  onTombstoneCollected(version: number, now: number): void {
     if (version <= this.maxVersion) this.gcVersion = Math.max(this.gcVersion, version)
     this.#omissions?.onTombstoneCollected(version, now)
   }

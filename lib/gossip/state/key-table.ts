@@ -181,8 +181,8 @@ export class KeyTable implements RowOwner {
    * Prepares for version numbers to restart, as in a resync. Existing entries stay readable by key, but are left out of
    * the version order (unconfirmed) until they are stored again.
    */
-  unconfirmAll(): void {
-    this.#log.unconfirmAll()
+  markAllUnconfirmed(): void {
+    this.#log.markAllUnconfirmed()
   }
 
   /**

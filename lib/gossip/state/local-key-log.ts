@@ -1,6 +1,6 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { Steps } from '../../common/pure/slices.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { isInitialEntryKey, type LogOpening } from '../wire/records.js'
 import { Entry, isForNewcomers, isTableKey, Kind } from './entry.js'
 import { formerIncarnationsKey } from './delivered-events.js'
@@ -55,7 +55,7 @@ export class LocalKeyLog extends KeyLog {
 
   #signLater(entry: Entry): void {
     if (this.signature === undefined || this.#unsignedEntries.push(entry) < thresholds.maxSignedBatch) return
-    crossings.maxSignedBatch++
+    thresholdHits.maxSignedBatch++
     this.sign()
   }
 
@@ -92,7 +92,7 @@ export class LocalKeyLog extends KeyLog {
     this.#renumberTask?.return()
     this.#keysWrittenDuringRestart = undefined
     this.#unsignedEntries = []
-    this.unconfirmAll()
+    this.markAllUnconfirmed()
     this.maxVersion = 0
     this.eventSequence = 0
     this.writeInitialEntries(opening, now)

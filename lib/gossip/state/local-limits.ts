@@ -18,10 +18,10 @@ const copyLogSizeFactor = 1.5
 
 export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: string, value: BorrowedBytes): void {
   if (key.length * 3 > maxKeyBytes && textLength(key) > maxKeyBytes) {
-    throw tooLarge(`a name of ${textLength(key)} bytes is too long; maxKeyBytes is ${maxKeyBytes}`)
+    throw createTooLargeError(`a name of ${textLength(key)} bytes is too long; maxKeyBytes is ${maxKeyBytes}`)
   }
   if (value.length > maxValueBytes) {
-    throw tooLarge(`a value of ${value.length} bytes is too large; maxValueBytes is ${maxValueBytes}`)
+    throw createTooLargeError(`a value of ${value.length} bytes is too large; maxValueBytes is ${maxValueBytes}`)
   }
 }
 
@@ -29,7 +29,7 @@ export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: st
  * Throws if a write would exceed `maxStateBytes`. `countsTombstones` returns whether tombstones count toward that
  * limit, and is called only when the log is near it.
  */
-export function checkRoom(
+export function checkStateSize(
   { maxStateBytes }: GossipConfig,
   log: KeyLog,
   key: string,
@@ -43,11 +43,11 @@ export function checkRoom(
   // The announced capabilities don't count toward the user's limit.
   const size = log.valueBytes + tombstoneBytes + growth - log.sizeOf(capabilitiesKey)
   if (growth <= 0 || size <= maxStateBytes + (isInternalKey(key) ? reservedKeyHeadroomBytes : 0)) return
-  throw tooLarge(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)
+  throw createTooLargeError(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)
 }
 
 /** Checks that a peer running release 1.1.0 could still store the log after this write. */
-export function checkLegacyRoom(
+export function checkLegacyStateSize(
   { maxStateBytes }: GossipConfig,
   log: KeyLog,
   key: string,
@@ -58,15 +58,15 @@ export function checkLegacyRoom(
   const size = log.keyed.stateBytes + growth
   if (growth <= 0 || size <= legacyLogSizeFactor * maxStateBytes) return
   const limit = `peers of release 1.1.0 hold less than twice maxStateBytes, which is ${maxStateBytes}`
-  throw tooLarge(`this peer's keys and shared entries would take ${size} bytes; ${limit}`)
+  throw createTooLargeError(`this peer's keys and shared entries would take ${size} bytes; ${limit}`)
 }
 
 /** Whether a copy of a table record fits in the local log and leaves room for the user's writes. Doesn't throw. */
-export function hasRoomForTableCopy(config: GossipConfig, log: KeyLog, key: string, record: Uint8Array): boolean {
+export function canStoreTableCopy(config: GossipConfig, log: KeyLog, key: string, record: Uint8Array): boolean {
   if (record.length > config.maxValueBytes || textLength(key) > config.maxKeyBytes) return false
   return log.keyed.stateBytes + sizeOfKeyValue(key, record) <= copyLogSizeFactor * config.maxStateBytes
 }
 
-function tooLarge(message: string): TelepathineError {
+function createTooLargeError(message: string): TelepathineError {
   return new TelepathineError('ERR_TOO_LARGE', message)
 }

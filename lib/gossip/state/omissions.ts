@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { copyBytes, textLength } from '../wire/bytes.js'
 import { Kind, type Entry } from './entry.js'
 
@@ -82,19 +82,19 @@ export class Omissions {
    * The keys, by version, that are missing only because the peer that relayed the log hadn't stored them. The owner can
    * send them if it comes back.
    */
-  readonly inherited = new Map<number, string>()
+  readonly keysOmittedByRelay = new Map<number, string>()
   /** The lowest version of an entry that wasn't stored and isn't in `#omissionsByVersion` either. */
   firstUntrackedVersion = Infinity
   /** The size of the replica's values when it last ran out of space, or -Infinity if it never has. */
-  fullAtBytes = -Infinity
+  bytesWhenLastFull = -Infinity
 
   /** Records an entry that exceeds the key or value size limit, either locally or at a relay. */
   add(version: number, omission: Omission, cause: OmissionCause): void {
-    if (cause === 'source' && !omission.isEvent && this.inherited.size < thresholds.maxOmissions)
-      this.inherited.set(version, omission.key)
+    if (cause === 'source' && !omission.isEvent && this.keysOmittedByRelay.size < thresholds.maxOmissions)
+      this.keysOmittedByRelay.set(version, omission.key)
     if (this.#omissionsByVersion.size < thresholds.maxOmissions)
       return void this.#omissionsByVersion.set(version, omission)
-    crossings.maxOmissions++
+    thresholdHits.maxOmissions++
     this.#markUntracked(version)
   }
 
@@ -107,13 +107,13 @@ export class Omissions {
 
   /** Records an entry that didn't fit because the replica already had `valueBytes` of values. */
   recordOutOfSpace(version: number, valueBytes: number): void {
-    this.fullAtBytes = valueBytes
+    this.bytesWhenLastFull = valueBytes
     this.#markUntracked(version)
   }
 
   /** Called when a later entry has replaced the one with this version. */
   onEntryReplaced(version: number): void {
-    this.inherited.delete(version)
+    this.keysOmittedByRelay.delete(version)
     this.#omissionsByVersion.delete(version)
   }
 
@@ -135,7 +135,7 @@ export class Omissions {
    * Returns the highest version that a delta after `from` can cover without leaving out an entry that this receiver
    * would store.
    */
-  completeUntil(from: number, receiver: OmissionAwareReceiver | undefined): number {
+  getLastSendableVersion(from: number, receiver: OmissionAwareReceiver | undefined): number {
     let first = this.firstUntrackedVersion
     for (const [version, { key, valueBytes }] of this.#omissionsByVersion) {
       if (version <= from || version >= first) continue

@@ -23,7 +23,10 @@ export interface LogPosition {
  * `maxVersion` and `gcVersion`. A replica that is in the middle of a resync can't use a log that ends below its `gc`,
  * because that log may still contain deleted keys.
  */
-export function canAdvance(ours: LogPosition, { max, gc }: { readonly max: number; readonly gc: number }): boolean {
+export function hasApplicableEntries(
+  ours: LogPosition,
+  { max, gc }: { readonly max: number; readonly gc: number },
+): boolean {
   return max < ours.maxVersion && (max >= gc || gc <= Math.max(ours.gcVersion, ours.maxVersion))
 }
 

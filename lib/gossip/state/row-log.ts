@@ -1,5 +1,5 @@
 import { assert } from '../../common/pure/checks.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { Column, FloatColumn } from './columns.js'
 
 /** The row value that marks an entry as replaced or deleted. */
@@ -108,7 +108,7 @@ export class RowLog {
     this.#size--
     if (this.#gapEnd === 0) {
       if (this.#length <= 2 * (this.#size + 1) + thresholds.minReplacedEntries) return
-      crossings.minReplacedEntries++
+      thresholdHits.minReplacedEntries++
     }
     this.#sweep(Math.min(this.#length, this.#gapEnd + thresholds.maintenanceRows))
   }
@@ -123,7 +123,7 @@ export class RowLog {
       this.#rows.set(this.#gapStart, row)
       this.#onMove(row, this.#gapStart++)
     }
-    if (end < this.#length) return void crossings.maintenanceRows++
+    if (end < this.#length) return void thresholdHits.maintenanceRows++
     this.#moveCursors()
     this.#length = this.#gapStart
     this.#gapStart = this.#gapEnd = 0
@@ -133,7 +133,7 @@ export class RowLog {
     for (const cursor of this.#cursors) if (cursor.position === this.#gapEnd) cursor.position = this.#gapStart
   }
 
-  unconfirmAll(): void {
+  markAllUnconfirmed(): void {
     this.#firstConfirmed.position = this.#length
   }
 

@@ -46,7 +46,7 @@ export function* iterateRows(owner: { readonly index: NumberedRows }, { includeA
  */
 export class RowRemap implements RowMapping {
   /** The compaction has processed all old row numbers below this one. */
-  reached = 0
+  nextOldRow = 0
   /** The number of rows that the compaction has kept. They are now the first rows. */
   count = 0
   /** The next mapping, which is set when the compaction has finished. */
@@ -57,7 +57,7 @@ export class RowRemap implements RowMapping {
   /** Keeps the row that the compaction has reached, and returns its new number. */
   keepCurrentRow(): number {
     this.#oldRows ??= new Column(8)
-    this.#oldRows.set(this.count, this.reached)
+    this.#oldRows.set(this.count, this.nextOldRow)
     return this.count++
   }
 
@@ -67,13 +67,13 @@ export class RowRemap implements RowMapping {
 
   toNewRow(oldRow: number): number {
     const isRunning = this.next === undefined
-    if (isRunning && oldRow >= this.reached) return oldRow
+    if (isRunning && oldRow >= this.nextOldRow) return oldRow
     let row = 0
     for (let high = this.count; row < high;) {
       const middle = (row + high) >>> 1
       if (this.toOldRow(middle) < oldRow) row = middle + 1
       else high = middle
     }
-    return isRunning && row === this.count ? this.reached : row
+    return isRunning && row === this.count ? this.nextOldRow : row
   }
 }

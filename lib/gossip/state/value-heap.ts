@@ -1,11 +1,11 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { copyBytes, noBytes } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
-import { chargeKey } from '../../common/pure/slices.js'
+import { addKeyCost } from '../../common/pure/slices.js'
 import { Column } from './columns.js'
 import type { Entry, ValueChunk } from './entry.js'
 import type { KeyIndex } from './key-index.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 export function createChunk(bytes: Uint8Array, signed: boolean): ValueChunk {
   return { bytes, buffer: bytes.buffer, used: 0, live: 0, signed }
@@ -110,7 +110,7 @@ export class ValueHeap {
     const length = readU32(chunk.bytes, start - 4)
     source.release(from)
     if (valueHeaderBytes + length < chunk.bytes.length) {
-      chargeKey(length)
+      addKeyCost(length)
       return this.put(to, chunk.bytes, start, start + length)
     }
     const chunkId = this.#freeChunkIds.pop() ?? this.#chunks.length
@@ -174,7 +174,7 @@ export class ValueHeap {
     // Make a new chunk as large as all current values together, within limits, so that a log with one small key stays
     // small no matter how often that key changes.
     const size = Math.min(thresholds.maxChunkBytes, Math.max(minChunkBytes, this.#liveBytes))
-    if (size === thresholds.maxChunkBytes) crossings.maxChunkBytes++
+    if (size === thresholds.maxChunkBytes) thresholdHits.maxChunkBytes++
     const chunkId = this.#freeChunkIds.pop() ?? this.#chunks.length
     this.#chunks[chunkId] = createChunk(new Uint8Array(Math.max(size, length)), this.#signed)
     // A large value gets its own chunk. The current one stays open for smaller values.

@@ -66,7 +66,7 @@ export class Checksums {
   }
 
   /** The deep checksum, which covers all values and deletions. It is 0 if there are none. */
-  get deep(): number {
+  get withDeletions(): number {
     return (this.#values + mixSigned(this.#deletions)) >>> 0
   }
 
@@ -90,7 +90,7 @@ export class Checksums {
   writeGroups(writer: Writer, isDeep: boolean): void {
     writer.u8(Number(isDeep))
     for (let group = 0; group < groupCount; group++) {
-      for (const lane of lanes(isDeep)) writer.u32(this.#getGroupSum(group, lane))
+      for (const lane of getLaneIndexes(isDeep)) writer.u32(this.#getGroupSum(group, lane))
     }
   }
 
@@ -98,11 +98,11 @@ export class Checksums {
   writeDifferingBuckets(reader: Reader, writer: Writer): void {
     const isDeep = reader.u8() === 1
     for (let group = 0; group < groupCount; group++) {
-      const differing = lanes(isDeep).filter((lane) => reader.u32() !== this.#getGroupSum(group, lane))
+      const differing = getLaneIndexes(isDeep).filter((lane) => reader.u32() !== this.#getGroupSum(group, lane))
       if (differing.length === 0) continue
       writer.u8(group)
       for (let i = 0; i < groupSize; i++) {
-        for (const lane of lanes(isDeep)) writer.u32(this.#getBucketSum(group * groupSize + i, lane))
+        for (const lane of getLaneIndexes(isDeep)) writer.u32(this.#getBucketSum(group * groupSize + i, lane))
       }
     }
   }
@@ -116,13 +116,14 @@ export class Checksums {
       const group = reader.u8()
       if (group >= groupCount) throw new Malformed('over the limit', 'size')
       for (let bucket = group * groupSize; bucket < (group + 1) * groupSize; bucket++) {
-        for (const lane of lanes(isDeep)) if (reader.u32() !== this.#getBucketSum(bucket, lane)) buckets.add(bucket)
+        for (const lane of getLaneIndexes(isDeep))
+          if (reader.u32() !== this.#getBucketSum(bucket, lane)) buckets.add(bucket)
       }
     }
     return buckets
   }
 }
 
-function lanes(isDeep: boolean): readonly number[] {
+function getLaneIndexes(isDeep: boolean): readonly number[] {
   return isDeep ? [0, 1] : [0]
 }

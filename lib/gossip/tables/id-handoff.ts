@@ -13,7 +13,7 @@ import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.
  * The key that a peer sets in its log while it holds unused (spare) counter writer IDs. Its value is the number of
  * those IDs, in two bytes.
  */
-export const sparesKey = '\0vspares'
+export const spareIdsKey = '\0vspares'
 
 /** How long a joining peer waits to be given a counter writer ID. It still accepts one that arrives later. */
 const requestTimeoutMs = 2_000
@@ -33,7 +33,7 @@ export interface IdHandoffDeps {
   /** Postpones dropping the connection to a member that has left. */
   keepConnection(leaver: string, now: number): void
   /** Called when a request for a writer ID has finished, whether or not it produced an ID. */
-  requestSettled(now: number): void
+  onRequestFinished(now: number): void
 }
 
 /**
@@ -68,7 +68,7 @@ export class IdHandoff {
   /** Set while this peer is joining and waiting for a writer ID: the deadline, and the members that it has asked. */
   #idSearch: { readonly until: number; readonly asked: Set<Member> } | undefined
   #isLeaving = false
-  #heir: Member | undefined
+  #idRecipient: Member | undefined
   /**
    * The number of `ids` messages that the peer taking over the IDs has yet to acknowledge, and when to stop waiting.
    */
@@ -86,7 +86,7 @@ export class IdHandoff {
     if (this.#isLeaving) return false
     const { ids } = this.#deps
     const { until, asked } = (this.#idSearch ??= { until: now + requestTimeoutMs, asked: new Set() })
-    if (ids.needsId && now < until && (this.#continueRequest() || this.#askNextHolder(asked, now))) return true
+    if (ids.needsId && now < until && (this.#continueRequest() || this.#requestFromNextPeer(asked, now))) return true
     this.#idSearch = undefined
     ids.onJoined()
     this.#advertiseSpareCount(now)
@@ -103,7 +103,7 @@ export class IdHandoff {
     return true
   }
 
-  #askNextHolder(asked: Set<Member>, now: number): boolean {
+  #requestFromNextPeer(asked: Set<Member>, now: number): boolean {
     const { memberList, outbox, random } = this.#deps
     const holders = memberList
       .members()
@@ -117,9 +117,9 @@ export class IdHandoff {
   }
 
   #onResponse(request: IdRequest, id: string | undefined, checksum: number, now: number): void {
-    if (id === undefined) return this.#settleRequest(now)
+    if (id === undefined) return this.#finishRequest(now)
     request.id = id
-    if (checksum === this.#deps.checksums.deep) this.onTablesFetched(request, now)
+    if (checksum === this.#deps.checksums.withDeletions) this.onTablesFetched(request, now)
     else this.#fetchTables(request)
   }
 
@@ -133,13 +133,13 @@ export class IdHandoff {
    */
   onTablesFetched(request: IdRequest, now: number): void {
     if (request !== this.#request || request.id === undefined) return
-    this.#deps.ids.inherit(request.id)
-    this.#settleRequest(now)
+    this.#deps.ids.acceptId(request.id)
+    this.#finishRequest(now)
   }
 
-  #settleRequest(now: number): void {
+  #finishRequest(now: number): void {
     this.#request = undefined
-    this.#deps.requestSettled(now)
+    this.#deps.onRequestFinished(now)
   }
 
   // ---- holding spares
@@ -162,7 +162,7 @@ export class IdHandoff {
     if (this.#claimedMembers.has(sender)) {
       ids.addSpares(received)
       outbox.stream('repair', sender.name, [startRepairMessage(outbox, Step.hasIds, 0).take()])
-      if (this.#isLeaving) this.#sendToHeir(now)
+      if (this.#isLeaving) this.#sendToRecipient(now)
       else this.#advertiseSpareCount(now)
     } else if (request?.holder === sender && request.id === undefined)
       this.#onResponse(request, received[0], checksum, now)
@@ -187,7 +187,7 @@ export class IdHandoff {
   #sendIds(to: string, ids: readonly string[]): void {
     const { outbox, checksums } = this.#deps
     const writer = startRepairMessage(outbox, Step.ids, 0)
-    writer.u32(checksums.deep)
+    writer.u32(checksums.withDeletions)
     writeIds(writer, ids)
     outbox.stream('repair', to, [writer.take()])
   }
@@ -201,7 +201,7 @@ export class IdHandoff {
   beginLeave(): void {
     this.#isLeaving = true
     this.#request = undefined
-    this.#deps.ids.retire()
+    this.#deps.ids.retireCurrentId()
   }
 
   /**
@@ -209,42 +209,42 @@ export class IdHandoff {
    * counter shares, so it can pass the IDs on even if it starts leaving before they arrive.
    */
   onClaim(sender: Member, now: number): void {
-    if (this.#heir?.isLive === true || !sender.isLive) return
-    this.#heir = sender
+    if (this.#idRecipient?.isLive === true || !sender.isLive) return
+    this.#idRecipient = sender
     this.#unackedMessages = 0
-    this.#sendToHeir(now)
+    this.#sendToRecipient(now)
   }
 
-  #sendToHeir(now: number): void {
+  #sendToRecipient(now: number): void {
     const { ids } = this.#deps
-    if (this.#heir === undefined || ids.spareCount === 0) return
-    this.#sendIds(this.#heir.name, ids.takeSpares(Infinity))
+    if (this.#idRecipient === undefined || ids.spareCount === 0) return
+    this.#sendIds(this.#idRecipient.name, ids.takeSpares(Infinity))
     this.#unackedMessages++
     this.#ackDeadline = now + ackTimeoutMs
   }
 
   /** Handles a `hasIds` message, which acknowledges the writer IDs that this peer sent. */
   onAck(sender: Member): void {
-    if (sender === this.#heir) this.#unackedMessages--
+    if (sender === this.#idRecipient) this.#unackedMessages--
   }
 
   /** Called when the connection to a peer closes. */
   onDisconnected(peer: string): void {
-    if (peer === this.#heir?.name) this.#unackedMessages = 0
+    if (peer === this.#idRecipient?.name) this.#unackedMessages = 0
   }
 
   /**
    * Whether writer IDs are in flight to the member that is taking them over. Stopping now could lose them, or let a
    * replacement process start before they are available.
    */
-  awaitsHeir(now: number): boolean {
+  isAwaitingAck(now: number): boolean {
     return this.#unackedMessages > 0 && now < this.#ackDeadline
   }
 }
 
 /** Returns the number of unused writer IDs that a live member advertises. */
 export function getSpareCount({ isLive, log }: Member, now: number): number {
-  const entry = isLive ? log?.get(sparesKey, now) : undefined
+  const entry = isLive ? log?.get(spareIdsKey, now) : undefined
   const [high = 0, low = 0] = entry === undefined ? [] : viewValue(entry)
   return (high << 8) | low
 }

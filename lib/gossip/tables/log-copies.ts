@@ -1,6 +1,6 @@
 import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { viewValue } from '../state/value-heap.js'
 import { RecordFlag, readFlags, isRecord, readCopy, readTimestamp, writeCopy } from './record.js'
 import type { TableStore } from './store.js'
@@ -11,8 +11,8 @@ import { compareRecords, type RecordRange } from './winner.js'
  * `settleMs` is how long to wait for a table entry to appear in some peer's log before copying it to the local log.
  * `passIntervalMs` is the interval between scans of the tables for such entries.
  */
-const settleMs = 500
-const passIntervalMs = 2_000
+const copyDelayMs = 500
+const scanIntervalMs = 2_000
 /** How long logs keep their table records for a joining 1.1.0 peer that has requested logs but isn't a member yet. */
 const joinerRetentionMs = 10_000
 
@@ -39,13 +39,13 @@ export class LogCopies {
   readonly #store: TableStore
   readonly #memberList: MemberList
   readonly #localLog: LocalLogWriter
-  #currentPass: Iterator<undefined> | undefined
-  #nextPassAt = Infinity
+  #currentScan: Iterator<undefined> | undefined
+  #nextScanAt = Infinity
   /**
    * The number of scans of the tables since the last change. Each scan makes a different peer responsible for copying
    * each key.
    */
-  #passCount = 0
+  #scanCount = 0
   /** Keys whose record in the local log may have been superseded. Bounded by the size of that log. */
   readonly #replacedKeys = new Map<string, Table>()
   #checkReplacedAt = Infinity
@@ -60,7 +60,7 @@ export class LogCopies {
   }
 
   get nextWake(): number {
-    return Math.min(this.#currentPass === undefined ? this.#nextPassAt : -Infinity, this.#checkReplacedAt)
+    return Math.min(this.#currentScan === undefined ? this.#nextScanAt : -Infinity, this.#checkReplacedAt)
   }
 
   /**
@@ -69,26 +69,26 @@ export class LogCopies {
    */
   mustKeepRecords(now: number): boolean {
     const mayLive = (member: Member): boolean =>
-      member.introduced && member.state !== 'left' && !member.liveness.wasRefused
+      member.introduced && member.state !== 'left' && !member.liveness.wasConnectionRefused
     return (
       now < this.keepForJoinerUntil ||
-      this.#memberList.members().some((member) => readsOnlyLogs(member) && mayLive(member))
+      this.#memberList.members().some((member) => lacksTableRepair(member) && mayLive(member))
     )
   }
 
   /** Whether a live peer builds its tables from logs. This excludes release 1.0.0, which has no tables. */
-  get areNeeded(): boolean {
-    return this.#memberList.members().some((member) => member.isLive && member.capabilities && readsOnlyLogs(member))
+  get areCopiesNeeded(): boolean {
+    return this.#memberList.members().some((member) => member.isLive && member.capabilities && lacksTableRepair(member))
   }
 
   /**
    * Schedules a scan for table entries that must be copied to the local log, because the membership changed or entries
    * arrived outside of any log.
    */
-  schedulePass(now: number): void {
+  scheduleScan(now: number): void {
     if (this.#store.isEmpty) return
-    if (this.#nextPassAt === Infinity && this.#currentPass === undefined) this.#passCount = 0
-    this.#nextPassAt = Math.min(this.#nextPassAt, now + settleMs)
+    if (this.#nextScanAt === Infinity && this.#currentScan === undefined) this.#scanCount = 0
+    this.#nextScanAt = Math.min(this.#nextScanAt, now + copyDelayMs)
   }
 
   /**
@@ -109,7 +109,7 @@ export class LogCopies {
     const storedKey = table.prefix + table.keyAt(row)
     if (log?.get(storedKey, now) === undefined) return
     this.#replacedKeys.set(storedKey, table)
-    this.#checkReplacedAt = Math.min(this.#checkReplacedAt, now + settleMs)
+    this.#checkReplacedAt = Math.min(this.#checkReplacedAt, now + copyDelayMs)
   }
 
   tick(now: number, isKeeping: boolean): void {
@@ -118,45 +118,45 @@ export class LogCopies {
       const live = this.#getLiveMembers()
       for (const [storedKey, table] of this.#replacedKeys) {
         const row = table.find(storedKey.slice(table.prefix.length))
-        if (row >= 0 && !this.#reconcileRow(table, row, live, 'check', now)) this.schedulePass(now)
+        if (row >= 0 && !this.#reconcileRow(table, row, live, 'check', now)) this.scheduleScan(now)
       }
       this.#replacedKeys.clear()
       this.#checkReplacedAt = Infinity
     }
-    if (this.#currentPass === undefined && now >= this.#nextPassAt) {
-      this.#nextPassAt = Infinity
-      if (isKeeping) this.#currentPass = this.#runPass()
+    if (this.#currentScan === undefined && now >= this.#nextScanAt) {
+      this.#nextScanAt = Infinity
+      if (isKeeping) this.#currentScan = this.#scanTables()
     }
     this.#now = now
-    if (this.#currentPass?.next().done === true) this.#currentPass = undefined
+    if (this.#currentScan?.next().done === true) this.#currentScan = undefined
   }
 
   /** Examines all entries, spreading the work over several ticks. */
-  *#runPass(): Generator<undefined> {
-    const passNumber = this.#passCount++
+  *#scanTables(): Generator<undefined> {
+    const scanNumber = this.#scanCount++
     let left = 0
     let isDone = true
-    let [live, copiers, areNeeded] = [[] as Member[], [] as Member[], false]
+    let [live, copiers, areCopiesNeeded] = [[] as Member[], [] as Member[], false]
     for (const table of this.#store.all()) {
-      if (left <= 0) [live, copiers, areNeeded] = this.#getMemberSets()
+      if (left <= 0) [live, copiers, areCopiesNeeded] = this.#getMemberSets()
       for (const row of table.rows()) {
         const isResponsible =
-          areNeeded && copiers[(table.keyHashAt(row) + passNumber) % copiers.length] === this.#memberList.self
-        if (!this.#reconcileRow(table, row, live, isResponsible ? 'copy' : 'check', this.#now) && areNeeded)
+          areCopiesNeeded && copiers[(table.keyHashAt(row) + scanNumber) % copiers.length] === this.#memberList.self
+        if (!this.#reconcileRow(table, row, live, isResponsible ? 'copy' : 'check', this.#now) && areCopiesNeeded)
           isDone = false
         if (++left < thresholds.maxLegacyCopies) continue
-        crossings.maxLegacyCopies++
+        thresholdHits.maxLegacyCopies++
         left = 0
         yield
-        ;[live, copiers, areNeeded] = this.#getMemberSets()
+        ;[live, copiers, areCopiesNeeded] = this.#getMemberSets()
       }
     }
-    if (!isDone) this.#nextPassAt = Math.min(this.#nextPassAt, this.#now + passIntervalMs)
+    if (!isDone) this.#nextScanAt = Math.min(this.#nextScanAt, this.#now + scanIntervalMs)
   }
 
-  #getMemberSets(): [live: Member[], copiers: Member[], areNeeded: boolean] {
+  #getMemberSets(): [live: Member[], copiers: Member[], areCopiesNeeded: boolean] {
     const live = this.#getLiveMembers()
-    return [live, live.filter((member) => !readsOnlyLogs(member)), this.areNeeded]
+    return [live, live.filter((member) => !lacksTableRepair(member)), this.areCopiesNeeded]
   }
 
   #getLiveMembers(): Member[] {
@@ -203,7 +203,7 @@ export class LogCopies {
 }
 
 /** Whether a member doesn't support table repair. This is assumed until its capabilities are known. */
-export function readsOnlyLogs(member: Member): boolean {
+export function lacksTableRepair(member: Member): boolean {
   return member.capabilities?.additions.has('tables') !== true
 }
 

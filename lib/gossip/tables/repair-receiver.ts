@@ -5,8 +5,8 @@ import type { Header } from '../wire/message.js'
 import type { Outbox } from '../replication/outbox.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { shouldYieldAfterRow, type Steps } from '../../common/pure/slices.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { startRepairMessage, firstRoundBytes, RepairBatchReceiver, RepairBatchSender, Scope, Step } from './steps.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
+import { startRepairMessage, firstResponseBytes, RepairBatchReceiver, RepairBatchSender, Scope, Step } from './steps.js'
 import type { TableStore } from './store.js'
 import { EntryReader, type TableChecksums } from './stream.js'
 import { bucketCount, bucketOf, BucketSet } from './checksums.js'
@@ -31,12 +31,12 @@ const maxSilentSources = 64
  * A table repair requests its checksum buckets in several rounds, each sized to the link's speed. The first round
  * requests only this many, since their size is unknown.
  */
-const firstRoundBuckets = 64
+const firstRequestBuckets = 64
 /**
  * Once a round would be this large, it requests all remaining buckets. The sender's backlog limit then keeps call
  * latency low.
  */
-const maxRoundBytes = 1 << 20
+const requestAllThresholdBytes = 1 << 20
 /** The maximum batch size, which fits one value at the highest allowed `maxValueBytes`. */
 const maxBatchBytes = 2 ** 30 + (1 << 20)
 
@@ -183,7 +183,7 @@ export class TableRepairReceiver {
   }
 
   /** Whether the repair in flight is from `source`, and makes another one with these options unnecessary. */
-  isCovered(source: string, { isDeep, isHandoff = false }: RepairOptions): boolean {
+  isAlreadyInFlight(source: string, { isDeep, isHandoff = false }: RepairOptions): boolean {
     const options = this.#currentRepair?.source === source ? this.#currentRepair.options : undefined
     return options !== undefined && (options.isDeep || !isDeep) && (options.isHandoff === true || !isHandoff)
   }
@@ -232,7 +232,7 @@ export class TableRepairReceiver {
     const [source, options] = next
     const { store, outbox } = this.#deps
     this.#queuedRepairs.delete(source)
-    const window = new PullWindow(firstRoundBytes)
+    const window = new PullWindow(firstResponseBytes)
     const repair = {
       source,
       options,
@@ -242,9 +242,9 @@ export class TableRepairReceiver {
       window,
       // Request everything in one round if the other peer is leaving and has no time for more, or if each round would
       // delay the logs that an earlier release is pushing.
-      roundBuckets: options.isHandoff === true || !this.#deps.allowsPulls(source) ? bucketCount : firstRoundBuckets,
+      roundBuckets: options.isHandoff === true || !this.#deps.allowsPulls(source) ? bucketCount : firstRequestBuckets,
       wasEmpty: store.isEmpty,
-      ...this.#createRound(source),
+      ...this.#createRequestState(source),
     }
     this.#currentRepair = repair
     this.silentSources.add(source)
@@ -255,7 +255,9 @@ export class TableRepairReceiver {
     outbox.stream('repair', source, [writer.take()])
   }
 
-  #createRound(source: string): Pick<Repair, 'number' | 'receiver' | 'entries' | 'rest' | 'bytes' | 'partCount'> {
+  #createRequestState(
+    source: string,
+  ): Pick<Repair, 'number' | 'receiver' | 'entries' | 'rest' | 'bytes' | 'partCount'> {
     const entries = new EntryReader(this.#deps.store, this.#deps.isSigned ? source : undefined)
     return {
       number: this.#nextRepairNumber++,
@@ -288,10 +290,11 @@ export class TableRepairReceiver {
     this.#deps.onProgress(repair.entries.merged - merged, now)
     if (repair.entries.checksums === undefined) return
     const { rest } = repair
-    const hasAll = repair.wasEmpty && repair.entries.checksums.deep === this.#deps.store.checksums.deep
+    const hasAll =
+      repair.wasEmpty && repair.entries.checksums.withDeletions === this.#deps.store.checksums.withDeletions
     if (rest === undefined || hasAll) return this.#finish(source, repair, now)
-    repair.roundBuckets = getNextRoundBuckets(repair, now)
-    this.#requestBuckets(Object.assign(repair, this.#createRound(repair.source)), rest)
+    repair.roundBuckets = getNextBucketCount(repair, now)
+    this.#requestBuckets(Object.assign(repair, this.#createRequestState(repair.source)), rest)
   }
 
   #retry({ source, options }: Repair, at: number): void {
@@ -320,7 +323,7 @@ export class TableRepairReceiver {
     const listable = Math.max(1, Math.floor((thresholds.maxFingerprints / rows) * bucketCount))
     repair.roundBuckets = Math.min(repair.roundBuckets, listable, bucketCount)
     const [buckets, rest] = wanted.split(repair.roundBuckets)
-    if (!rest.isEmpty && repair.roundBuckets === listable) crossings.maxFingerprints++
+    if (!rest.isEmpty && repair.roundBuckets === listable) thresholdHits.maxFingerprints++
     repair.rest = rest.isEmpty ? undefined : rest
     repair.isListing = true
     store.slices.add(this.#sendFingerprints(repair, buckets))
@@ -362,11 +365,11 @@ function chooseScope({ options, wasEmpty, rest }: Repair, buckets: BucketSet): n
 }
 
 /** Returns how many buckets to request in the next round, based on the throughput of the last one. */
-function getNextRoundBuckets({ window, roundBuckets, bytes, partCount }: Repair, now: number): number {
+function getNextBucketCount({ window, roundBuckets, bytes, partCount }: Repair, now: number): number {
   window.close(now)
   // The sender scans all its rows in every round. If the parts were mostly empty, the time went into that scan rather
   // than a slow link, so treat them as full.
   const fullBytes = partCount * thresholds.transferBatchBytes
   const nextBytes = Math.max(window.open(now), 2 * bytes < fullBytes ? fullBytes : 0)
-  return nextBytes >= maxRoundBytes ? bucketCount : Math.ceil((roundBuckets * nextBytes) / bytes)
+  return nextBytes >= requestAllThresholdBytes ? bucketCount : Math.ceil((roundBuckets * nextBytes) / bytes)
 }

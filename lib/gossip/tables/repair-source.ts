@@ -1,11 +1,11 @@
 import { Reader, Writer } from '../wire/bytes.js'
 import type { Outbox } from '../replication/outbox.js'
 import { Slices, type Steps } from '../../common/pure/slices.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { FingerprintSet } from './fingerprints.js'
 import {
   startRepairMessage,
-  firstRoundBytes,
+  firstResponseBytes,
   maxPartBytes,
   RepairBatchReceiver,
   RepairBatchSender,
@@ -88,7 +88,7 @@ export class TableRepairSource {
     const buckets = new BucketSet(request.source.slice(at, request.at))
     const scope = request.u8()
     const { valueBytes, deletionBytes } = this.#store.stats
-    if (scope === Scope.all && valueBytes + deletionBytes <= firstRoundBytes) buckets.bits.fill(0xff)
+    if (scope === Scope.all && valueBytes + deletionBytes <= firstResponseBytes) buckets.bits.fill(0xff)
     const bypassesLogs = scope === Scope.buckets || scope === Scope.all
     const pairs = new Reader(request.source, request.at, request.end)
     this.#slices.add(
@@ -99,7 +99,7 @@ export class TableRepairSource {
   #start(peer: string, number: number, now: number): Repair | undefined {
     for (const [name, { activeAt }] of this.#repairs)
       if (name === peer || now > activeAt + repairIdleTimeoutMs) this.stop(name)
-    if (this.#repairs.size >= thresholds.maxTransfers) return void crossings.maxTransfers++
+    if (this.#repairs.size >= thresholds.maxTransfers) return void thresholdHits.maxTransfers++
     const sender = new RepairBatchSender(this.#outbox, peer, Step.entries, number)
     const request = new RepairBatchReceiver(maxFingerprintListBytes)
     const repair = {

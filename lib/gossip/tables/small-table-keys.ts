@@ -7,7 +7,7 @@
  */
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { updateChecksum, initialChecksum } from '../../common/pure/hash.js'
-import { chargeKey } from '../../common/pure/slices.js'
+import { addKeyCost } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { maxWireKeyBytes } from '../config.js'
 import { Column } from '../state/columns.js'
@@ -88,7 +88,7 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
 
   /** Finds or adds a key, and returns its row. Returns -1 if the table's range is full. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
-    const hash = hashOf(source, start, end)
+    const hash = hashKey(source, start, end)
     const found = this.#findRow(source, start, end, hash)
     if (found >= 0) return found
     const pool = this.#pool
@@ -120,11 +120,11 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
 
   keyAt(row: number): string {
     const bytes = this.#pointToKey(row)
-    chargeKey(scratchEntry.length)
+    addKeyCost(scratchEntry.length)
     return decodeText(bytes, scratchEntry.offset, scratchEntry.offset + scratchEntry.length)
   }
 
-  keyBytesAt(row: number): number {
+  keyLengthAt(row: number): number {
     this.#pointToKey(row)
     return scratchEntry.length
   }
@@ -166,7 +166,7 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
   }
 }
 
-function hashOf(source: BorrowedBytes, start: number, end: number): number {
+function hashKey(source: BorrowedBytes, start: number, end: number): number {
   return updateChecksum(initialChecksum, source, start, end) >>> 2 || 1
 }
 
@@ -174,14 +174,14 @@ function hashOf(source: BorrowedBytes, start: number, end: number): number {
 const encodedKeyBuffer = new Uint8Array(3 * maxWireKeyBytes)
 let encodedKey = ''
 let encodedEnd = 0
-let encodedHash = hashOf(encodedKeyBuffer, 0, 0)
+let encodedHash = hashKey(encodedKeyBuffer, 0, 0)
 
 /** Encodes a key into `encodedKeyBuffer`, and returns its length in bytes. */
 function encodeKey(key: string): number {
   if (key === encodedKey) return encodedEnd
   encodedKey = key
   encodedEnd = writeText(key, encodedKeyBuffer, 0)
-  encodedHash = hashOf(encodedKeyBuffer, 0, encodedEnd)
+  encodedHash = hashKey(encodedKeyBuffer, 0, encodedEnd)
   return encodedEnd
 }
 

@@ -43,7 +43,7 @@ export type Step = (typeof Step)[keyof typeof Step]
  * tables are empty, so tables that fit in `firstRoundBytes` are sent whole.
  */
 export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
-export const firstRoundBytes = 64 << 10
+export const firstResponseBytes = 64 << 10
 
 /**
  * The maximum size of one part of a table repair batch. It is below the lowest allowed `maxFrameBytes`, and frames of

@@ -5,8 +5,8 @@ import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
 import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
 import { hash32, updateChecksum } from '../../common/pure/hash.js'
-import { chargeSteps, shouldYieldAfterRow, type Steps } from '../../common/pure/slices.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { addStepCost, shouldYieldAfterRow, type Steps } from '../../common/pure/slices.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { KeyIndex } from '../state/key-index.js'
 import { iterateRows } from '../state/row-remap.js'
 import { trailerLengthBytes, valueLength, viewValue } from '../state/value-heap.js'
@@ -18,7 +18,7 @@ import { mixSigned, type Checksums } from './checksums.js'
 import { compareWrites, type ComparableWrite, type RecordRange } from './winner.js'
 
 /** How long deletions are kept by default. */
-const defaultDeletionMs = 24 * 3_600_000
+const defaultTombstoneTtlMs = 24 * 3_600_000
 
 /**
  * The state of a table entry. `expired` is a deletion that was left by an expired value. If that value had replaced one
@@ -90,7 +90,7 @@ export class Table implements TimerOwner {
    * How long this peer remembers that a key has expired, in milliseconds. Its own deletions last just as long, unless
    * `persistShared` extends them.
    */
-  deletionMs = defaultDeletionMs
+  deletionMs = defaultTombstoneTtlMs
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
   /** The highest timestamp of any deletion that the table no longer remembers. Later writes must have a higher one. */
@@ -182,8 +182,8 @@ export class Table implements TimerOwner {
     return this.index.keyAt(row)
   }
 
-  keyBytesAt(row: number): number {
-    return this.index.keyBytesAt(row)
+  keyLengthAt(row: number): number {
+    return this.index.keyLengthAt(row)
   }
 
   writeKey(row: number, writer: Writer): void {
@@ -223,7 +223,7 @@ export class Table implements TimerOwner {
   /** The number of bytes that a row counts toward the size limits. */
   bytesAt(row: number): number {
     this.#columns.heap.pointToValue(scratchEntry, row)
-    return entryOverheadBytes + this.index.keyBytesAt(row) + valueLength(scratchEntry)
+    return entryOverheadBytes + this.index.keyLengthAt(row) + valueLength(scratchEntry)
   }
 
   authorAt(row: number): Author {
@@ -425,9 +425,9 @@ export class Table implements TimerOwner {
     const isSmall = capacity !== Infinity
     const columns = isSmall ? pool : new RowColumns(isSigned)
     const index = isSmall ? new SmallTableKeys(pool, capacity) : new KeyIndex(hashSeed, columns, expiry.slices)
-    if (!isSmall) crossings.maxSmallTableKeys++
+    if (!isSmall) thresholdHits.maxSmallTableKeys++
     for (const row of this.rows()) columns.moveRow(row, index.add(this.keyAt(row)), this.#columns)
-    chargeSteps(index.size)
+    addStepCost(index.size)
     this.index.redirectIterators(index.remap)
     this.index = index
     this.#columns = columns

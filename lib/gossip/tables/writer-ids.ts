@@ -29,7 +29,7 @@ export interface IdRequest {
  */
 export class WriterIds {
   /** Whether this process has created an ID before it had joined. */
-  hasCreatedBeforeJoin = false
+  hasCreatedIdBeforeJoin = false
   readonly #random: Random
   #currentId: string | undefined
   /**
@@ -55,7 +55,7 @@ export class WriterIds {
 
   #create(): string {
     const part = (): string => this.#random.below(2 ** 32).toString(36)
-    this.hasCreatedBeforeJoin ||= !this.#hasJoined
+    this.hasCreatedIdBeforeJoin ||= !this.#hasJoined
     return (this.#createdId ??= part() + part())
   }
 
@@ -92,7 +92,7 @@ export class WriterIds {
    * An ID that was generated before the join isn't handed off. It has shares in only a few counters, and its next
    * holder would add a share to every counter.
    */
-  retire(): void {
+  retireCurrentId(): void {
     const retired = this.#hasJoined ? this.#currentId : undefined
     this.#hasJoined = false
     if (retired === undefined) return
@@ -102,7 +102,7 @@ export class WriterIds {
   }
 
   /** Accepts a requested ID. If it arrives after the join, it replaces the ID that was created in the meantime. */
-  inherit(id: string): void {
+  acceptId(id: string): void {
     if (this.#spareIds.includes(id)) return
     if (this.#hasJoined) this.#currentId = id
     else this.addSpares([id])

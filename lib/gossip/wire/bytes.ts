@@ -10,7 +10,7 @@
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
 import { type BorrowedBytes, ScratchMemoryLender } from '../../common/pure/borrowed.js'
 import { assert } from '../../common/pure/checks.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /** Thrown by {@link Reader} for invalid bytes. */
 export class Malformed extends Error {
@@ -185,7 +185,7 @@ export class Writer {
   lend(): BorrowedBytes {
     const lent = this.#bytes.subarray(0, this.#length)
     if (this.#bytes.length > thresholds.maxReusedBufferBytes) {
-      crossings.maxReusedBufferBytes++
+      thresholdHits.maxReusedBufferBytes++
       this.#bytes = new Uint8Array(thresholds.maxReusedBufferBytes)
     }
     this.#length = 0
@@ -370,7 +370,7 @@ export class Reader {
 /** The number of slots in the string cache. Must be a power of two. */
 const stringCacheSize = 4_096
 const stringCache = Array.from({ length: stringCacheSize }, () => '')
-const codes: number[] = []
+const codeUnitBuffer: number[] = []
 
 /** Decodes a string. Short ASCII strings are looked up in a cache first, so that repeated names share one instance. */
 function decodeCachedText(source: Uint8Array, start: number, end: number): string {
@@ -412,7 +412,7 @@ function decodeAnyText(source: Uint8Array, start: number, end: number): string {
   for (let at = start; at < end;) {
     const lead = source[at++] as number
     if (lead < 0x80) {
-      codes[count++] = lead
+      codeUnitBuffer[count++] = lead
     } else {
       const extra = lead >= 0xf0 ? 3 : lead >= 0xe0 ? 2 : 1
       if (lead < 0xc2 || lead > 0xf4 || at + extra > end) throw new Malformed('not text')
@@ -426,17 +426,17 @@ function decodeAnyText(source: Uint8Array, start: number, end: number): string {
       if (code < minCode || code > 0x10ffff) throw new Malformed('not text')
       if (code >= 0x10000) {
         code -= 0x10000
-        codes[count++] = 0xd800 + (code >> 10)
+        codeUnitBuffer[count++] = 0xd800 + (code >> 10)
         code = 0xdc00 + (code & 0x3ff)
       }
-      codes[count++] = code
+      codeUnitBuffer[count++] = code
     }
     if (count >= 1024) {
-      codes.length = count
-      text += String.fromCharCode.apply(null, codes)
+      codeUnitBuffer.length = count
+      text += String.fromCharCode.apply(null, codeUnitBuffer)
       count = 0
     }
   }
-  codes.length = count
-  return text + String.fromCharCode.apply(null, codes)
+  codeUnitBuffer.length = count
+  return text + String.fromCharCode.apply(null, codeUnitBuffer)
 }

@@ -1,4 +1,4 @@
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import type { Member } from '../membership/member.js'
 
 export interface BufferedSection {
@@ -19,18 +19,18 @@ export class OutOfOrderSections {
   /** Buffers a copy of a section, and evicts the oldest ones if the buffer is full. */
   add(section: BufferedSection): void {
     const { maxParkedSections: maxParked, maxParkedBytes } = thresholds
-    if (section.bytes.length > maxParkedBytes / 4) return void crossings.maxParkedBytes++
+    if (section.bytes.length > maxParkedBytes / 4) return void thresholdHits.maxParkedBytes++
     this.#sections.push({ ...section, bytes: section.bytes.slice() })
     this.#bytes += section.bytes.length
     while (this.#sections.length > maxParked || this.#bytes > maxParkedBytes) {
-      crossings[this.#sections.length > maxParked ? 'maxParkedSections' : 'maxParkedBytes']++
+      thresholdHits[this.#sections.length > maxParked ? 'maxParkedSections' : 'maxParkedBytes']++
       this.#bytes -= (this.#sections.shift() as BufferedSection).bytes.length
     }
   }
 
   /** Removes and returns the sections that can now be applied, because the member's replica has reached their start. */
   takeReady(member: Member): readonly BufferedSection[] {
-    if (this.#bytes === 0) return none
+    if (this.#bytes === 0) return noSections
     const isReady = (section: BufferedSection): boolean =>
       section.member === member && section.from <= member.maxVersion
     const ready = this.#sections.filter(isReady)
@@ -40,4 +40,4 @@ export class OutOfOrderSections {
   }
 }
 
-const none: readonly BufferedSection[] = []
+const noSections: readonly BufferedSection[] = []

@@ -7,11 +7,11 @@ import {
   Kind,
   maxKind,
   decodeKind,
-  omittedEvent,
-  omittedSet,
+  omittedEventKind,
+  omittedSetKind,
   reservedKey,
   reservedPrefixLength,
-  timedFlag,
+  ttlFlag,
   type Entry,
 } from '../state/entry.js'
 import type { EntryProofs } from '../signing/log-signature.js'
@@ -44,7 +44,7 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
   const isExpired = entry.deadline <= now
   const kind = entry.kind === Kind.set && isExpired ? Kind.tombstone : entry.kind
   const timed = kind !== Kind.tombstone && entry.deadline !== Infinity
-  writer.u8(timed ? kind | timedFlag : kind)
+  writer.u8(timed ? kind | ttlFlag : kind)
   writer.varint(entry.version - previous)
   if (entry.keyPage !== undefined) writer.bytes(entry.keyPage, entry.keyStart, entry.keyEnd)
   else if (kind <= Kind.event) writer.text(entry.key)
@@ -79,8 +79,8 @@ export function getOmissionForReceiver(entry: Entry, receiver: EntryLimits): Omi
 /** Writes the placeholder for an entry that exceeds the receiver's size limits. Placeholders have no proof. */
 export function writeOmission(writer: Writer, entry: Entry, omission: Omission, previous: number, now: number): void {
   const { key, valueBytes, head, deadline } = omission
-  const kind = entry.kind === Kind.event ? omittedEvent : omittedSet
-  writer.u8(deadline === Infinity ? kind : kind | timedFlag)
+  const kind = entry.kind === Kind.event ? omittedEventKind : omittedSetKind
+  writer.u8(deadline === Infinity ? kind : kind | ttlFlag)
   writer.varint(entry.version - previous)
   writer.text(key)
   if (entry.kind === Kind.event) writer.varint(entry.sequence)
@@ -125,7 +125,7 @@ export function readRecord(
   const head = reader.u8()
   if (head === endOfRecords) return undefined
   const wireKind = decodeKind(head)
-  const isOmitted = wireKind !== (head & ~timedFlag)
+  const isOmitted = wireKind !== (head & ~ttlFlag)
   const isUnknownKind = wireKind > maxKind
   if (isUnknownKind) reader.unknown++
   const kind = isUnknownKind ? Kind.set : (wireKind as Kind)
@@ -136,7 +136,7 @@ export function readRecord(
     kind === Kind.event ? reader.text(maxKeyBytes) : kind < Kind.event ? reader.uncachedText(maxKeyBytes) : ''
   const key = isUnknownKind ? reservedKey(wireKind, wireKey) : wireKey
   const sequence = kind === Kind.event ? reader.varint() : 0
-  const sentMs = (head & timedFlag) === 0 ? Infinity : Math.min(reader.varint(), maxLifetimeMs)
+  const sentMs = (head & ttlFlag) === 0 ? Infinity : Math.min(reader.varint(), maxLifetimeMs)
   const hasLifetime = proofs !== undefined && sentMs !== Infinity && !isOmitted
   const lifetimeMs = hasLifetime ? reader.counter() : 0
   const remainingMs = hasLifetime ? Math.min(sentMs, lifetimeMs) : sentMs

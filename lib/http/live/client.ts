@@ -2,7 +2,7 @@ import type { WebSocket } from 'ws'
 import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeySearch, type KeyChanges } from './key-search.js'
-import { activityKinds, LiveClose, liveVersion } from './protocol.js'
+import { activityKinds, LiveCloseCode, liveProtocolVersion } from './protocol.js'
 import type {
   ActivityKind,
   KeyQuery,
@@ -45,7 +45,7 @@ export class LiveClient {
   readonly #cancelHelloTimeout: () => void
   #isOpen = false
   /** Whether this side has closed the connection. Any later messages from the client are ignored. */
-  #hasEnded = false
+  #isClosedByServer = false
   #mayWrite = false
   /** Whether the client needs a snapshot, because it is new or has missed a delta. */
   #needsSnapshot = true
@@ -61,7 +61,7 @@ export class LiveClient {
     this.#socket = socket
     this.#deps = deps
     this.#cancelHelloTimeout = deps.port.clock.after(helloTimeoutMs, () => {
-      this.end(LiveClose.timeout, `hello must arrive within ${helloTimeoutMs / 1_000} s`)
+      this.end(LiveCloseCode.timeout, `hello must arrive within ${helloTimeoutMs / 1_000} s`)
     })
     socket.on('message', (data, isBinary) => {
       // With the default `binaryType`, a text message arrives as a single Buffer.
@@ -103,7 +103,7 @@ export class LiveClient {
     if (this.#socket.bufferedAmount > maxBacklogBytes) {
       this.#needsSnapshot = true
       this.#backloggedSince ??= now
-      if (now - this.#backloggedSince > slowClientTimeoutMs) this.end(LiveClose.slow, 'the client is too slow')
+      if (now - this.#backloggedSince > slowClientTimeoutMs) this.end(LiveCloseCode.slow, 'the client is too slow')
       return
     }
     this.#backloggedSince = undefined
@@ -139,7 +139,7 @@ export class LiveClient {
    */
   end(code: number, reason: string): void {
     this.#isOpen = false
-    this.#hasEnded = true
+    this.#isClosedByServer = true
     this.#socket.close(code, reason)
     if (this.#socket.bufferedAmount > maxBacklogBytes) this.#socket.terminate()
   }
@@ -149,11 +149,11 @@ export class LiveClient {
   }
 
   #closeAsBadRequest(reason: string): void {
-    this.end(LiveClose.badRequest, reason)
+    this.end(LiveCloseCode.badRequest, reason)
   }
 
   #handleMessage(text: string): void {
-    if (this.#hasEnded) return
+    if (this.#isClosedByServer) return
     const now = this.#deps.port.clock.now()
     if (now - this.#rateWindowStart > 1_000) {
       this.#rateWindowStart = now
@@ -169,11 +169,12 @@ export class LiveClient {
   }
 
   #handleHello({ version, token, want }: Readonly<Record<string, unknown>>): void {
-    if (version !== liveVersion) return this.end(LiveClose.version, `version must be ${liveVersion}`)
+    if (version !== liveProtocolVersion)
+      return this.end(LiveCloseCode.version, `version must be ${liveProtocolVersion}`)
     try {
       this.#mayWrite = this.#deps.authorize(typeof token === 'string' ? token : undefined)
     } catch {
-      return this.end(LiveClose.unauthorized, 'the token is missing or wrong')
+      return this.end(LiveCloseCode.unauthorized, 'the token is missing or wrong')
     }
     this.#cancelHelloTimeout()
     this.#isOpen = true

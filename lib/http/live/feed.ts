@@ -12,7 +12,7 @@ import type { Guard } from '../guard.js'
 import type { Route } from '../routes.js'
 import { LiveClient } from './client.js'
 import { MetricsHistory } from './history.js'
-import { liveProtocol, liveVersion, sampleIntervalMs, tickMs } from './protocol.js'
+import { liveProtocol, liveProtocolVersion, sampleIntervalMs, tickIntervalMs } from './protocol.js'
 import type { LiveDelta, LiveSnapshot, QueueState, Sample, SelfInfo } from './protocol.js'
 import { QueueStatus } from './queue-status.js'
 import { ActivityStream } from './activity.js'
@@ -183,7 +183,7 @@ export class LiveFeed {
   #scheduleTick(): void {
     const { clock } = this.#deps.port
     this.#cancelTick?.()
-    this.#cancelTick = clock.after(Math.max(0, this.#lastTickAt + tickMs - clock.now()), () =>
+    this.#cancelTick = clock.after(Math.max(0, this.#lastTickAt + tickIntervalMs - clock.now()), () =>
       this.#runTick(this.#tick()),
     )
   }
@@ -240,7 +240,7 @@ export class LiveFeed {
     const { port } = this.#deps
     return {
       type: 'snapshot',
-      version: liveVersion,
+      version: liveProtocolVersion,
       at: port.clock.wall(),
       self: this.#getSelfInfo(mayWrite),
       tables: this.#tables.all,

@@ -29,15 +29,15 @@ export class MetricsHistory {
    * The time that each key received since the last sample took to arrive, in ms. Holds at most `maxDelaysPerSample`
    * values.
    */
-  #delays: number[] = []
+  #propagationDelays: number[] = []
   #arrivalCount = 0
   /** The traffic totals as of the last sample. */
-  #previousTotals: readonly number[]
+  #previousSentTotals: readonly number[]
   #lastSampleAt: number
 
   constructor(deps: MetricsHistoryDeps) {
     this.#deps = deps
-    this.#previousTotals = this.#getSentTotals()
+    this.#previousSentTotals = this.#getSentTotals()
     this.#lastSampleAt = deps.port.clock.now()
   }
 
@@ -58,8 +58,8 @@ export class MetricsHistory {
     const delay = Math.max(0, port.clock.wall() - at)
     this.#arrivalCount++
     // A subset of the delays is enough to estimate the quantiles.
-    if (this.#delays.length < maxDelaysPerSample) this.#delays.push(delay)
-    else this.#delays[this.#arrivalCount % maxDelaysPerSample] = delay
+    if (this.#propagationDelays.length < maxDelaysPerSample) this.#propagationDelays.push(delay)
+    else this.#propagationDelays[this.#arrivalCount % maxDelaysPerSample] = delay
   }
 
   /** Takes a metrics sample, appends it to `samples` and returns it. */
@@ -68,10 +68,10 @@ export class MetricsHistory {
     const now = port.clock.now()
     const seconds = Math.max(1, now - this.#lastSampleAt) / 1_000
     const sent = this.#getSentTotals()
-    const rates = sent.map((value, i) => Math.round((value - (this.#previousTotals[i] ?? 0)) / seconds))
+    const rates = sent.map((value, i) => Math.round((value - (this.#previousSentTotals[i] ?? 0)) / seconds))
     const states = [port.name, ...port.state.view.peers('all')].map((peer) => port.state.view.peer(peer)?.state)
     const count = (state: string): number => states.filter((each) => each === state).length
-    const delays = this.#delays.sort((a, b) => a - b)
+    const delays = this.#propagationDelays.sort((a, b) => a - b)
     const sample = [
       port.clock.wall(),
       ...rates,
@@ -82,10 +82,10 @@ export class MetricsHistory {
       quantile(delays, 0.5),
       quantile(delays, 0.99),
     ]
-    this.#previousTotals = sent
+    this.#previousSentTotals = sent
     this.#lastSampleAt = now
     this.#arrivalCount = 0
-    this.#delays = []
+    this.#propagationDelays = []
     this.samples.push(sample)
     if (this.samples.length > maxSamples) this.samples.shift()
     return sample

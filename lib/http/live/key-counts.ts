@@ -37,7 +37,7 @@ export class KeyCounts {
   readonly #finishedCounts = new Map<string, FinishedCount>()
   readonly #partialCounts = new Map<string, PartialCount>()
   /** How many more entries can be read in this tick. */
-  #remainingBudget = 0
+  #remainingScanBudget = 0
 
   constructor(port: PeerPort) {
     this.#port = port
@@ -45,14 +45,14 @@ export class KeyCounts {
 
   /** Resets the scan budget for a new tick, and removes the counts of peers that are no longer known. */
   startTick(): void {
-    this.#remainingBudget = maxScanCostPerTick
+    this.#remainingScanBudget = maxScanCostPerTick
     for (const peers of [this.#finishedCounts, this.#partialCounts]) {
       for (const peer of peers.keys()) if (!this.#port.state.view.peer(peer)) peers.delete(peer)
     }
   }
 
   /** Discards the counts in progress, which would otherwise keep a departed peer's keys in memory. */
-  pause(): void {
+  discardPartialCounts(): void {
     this.#partialCounts.clear()
   }
 
@@ -66,7 +66,7 @@ export class KeyCounts {
     const now = this.#port.clock.now()
     const isSame = known?.incarnation === incarnation && known.version === version && known.bytes === bytes
     const isRecent = known !== undefined && now < known.at + (known.keys / 1_000) * recountMsPerThousandKeys
-    if (isSame || isRecent || this.#remainingBudget <= 0) return known?.keys ?? null
+    if (isSame || isRecent || this.#remainingScanBudget <= 0) return known?.keys ?? null
     let partial = this.#partialCounts.get(peer)
     if (partial?.incarnation !== incarnation) {
       partial = { incarnation, version, bytes, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
@@ -86,10 +86,10 @@ export class KeyCounts {
 
   /** Continues counting a peer's keys until this tick's scan budget runs out. Returns whether the count is complete. */
   #continueCount(partial: PartialCount): boolean {
-    for (const end = Math.max(0, this.#remainingBudget - maxScanCostPerPeer); this.#remainingBudget > end;) {
+    for (const end = Math.max(0, this.#remainingScanBudget - maxScanCostPerPeer); this.#remainingScanBudget > end;) {
       const { done, value } = partial.entries.next()
       if (done === true) return true
-      this.#remainingBudget -= scanCost(value)
+      this.#remainingScanBudget -= scanCost(value)
       if (value !== undefined) partial.keys++
     }
     return false

@@ -5,10 +5,10 @@ import { TopN } from './top-n.js'
 import type { SharedRow } from './protocol.js'
 
 /** The owner name under which the key search lists shared counters. Each counter appears as one key. */
-const countersOwner = 'counters'
+const countersOwnerName = 'counters'
 
 /** Number of maps or presence lists examined before yielding to the event loop. */
-const namesPerStep = 5_000
+const collectionsPerIteration = 5_000
 
 /**
  * Provides uniform access to everything that has keys (an owner): all known peers, plus shared maps, presence lists and
@@ -26,7 +26,7 @@ export class KeyOwners {
     yield* [this.#port.name, ...this.#port.state.view.peers('all')]
     const shared = this.#shared
     if (shared === undefined) return
-    yield countersOwner
+    yield countersOwnerName
     for (const { name } of shared.mapSizes()) yield `map ${name}`
     for (const { name } of shared.presenceSizes()) yield `presence ${name}`
   }
@@ -37,7 +37,7 @@ export class KeyOwners {
     if (shared === undefined) return []
     const count = shared.counterCount
     return [
-      ...(count > 0 ? [{ key: countersOwner, size: count }] : []),
+      ...(count > 0 ? [{ key: countersOwnerName, size: count }] : []),
       ...(yield* firstRowsByName('map', shared.mapSizes(), limit)),
       ...(yield* firstRowsByName('presence', shared.presenceSizes(), limit)),
     ].slice(0, limit)
@@ -68,7 +68,7 @@ export class KeyOwners {
   /** Subscribes to changes in shared maps, presence lists and counters. Returns a function that unsubscribes. */
   watchShared(changed: (owner: string, key: string) => void): () => void {
     const off = this.#shared?.tables.watch((kind, name, key) => {
-      changed(kind === 'counter' ? countersOwner : `${kind} ${name}`, key)
+      changed(kind === 'counter' ? countersOwnerName : `${kind} ${name}`, key)
     })
     return off ?? (() => undefined)
   }
@@ -84,7 +84,7 @@ export function compareOwners(a: string, b: string): number {
 }
 
 function isSharedOwner(owner: string): boolean {
-  return owner === countersOwner || owner.includes(' ')
+  return owner === countersOwnerName || owner.includes(' ')
 }
 
 function* firstRowsByName(
@@ -96,7 +96,7 @@ function* firstRowsByName(
   let count = 0
   for (const each of all) {
     first.add(each)
-    if (++count % namesPerStep === 0) yield
+    if (++count % collectionsPerIteration === 0) yield
   }
   return first.sorted().map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
 }
@@ -106,7 +106,7 @@ function* firstRowsByName(
  * never contains a space.
  */
 function parseOwner(owner: string): [kind: 'map' | 'presence' | 'counter' | undefined, name: string] {
-  if (owner === countersOwner) return ['counter', '']
+  if (owner === countersOwnerName) return ['counter', '']
   const space = owner.indexOf(' ')
   const kind = owner.slice(0, Math.max(0, space))
   return kind === 'map' || kind === 'presence' ? [kind, owner.slice(space + 1)] : [undefined, owner]

@@ -12,11 +12,11 @@ const maxCostPerStep = 5_000
  * The cost of visiting a peer, map or presence list, counted against `maxCostPerStep`. It adds up, because an app may
  * have many presence lists, such as one per room.
  */
-const ownerCost = 8
+const ownerScanCost = 8
 /**
  * The cost of building a result row, counted against `maxCostPerStep`. It includes decoding and formatting the value.
  */
-const rowCost = 100
+const rowBuildCost = 100
 /**
  * Number of event loop iterations spent searching per feed update (tick). A longer search continues in the next tick.
  */
@@ -34,12 +34,12 @@ const maxPreviewValueBytes = 16_384
 /** Keys that were set, deleted or expired, by peer. */
 export type KeyChanges = ReadonlyMap<string, ReadonlySet<string>>
 
-type OwnedKey = Pick<KeyRow, 'peer' | 'key'>
+type KeyWithOwner = Pick<KeyRow, 'peer' | 'key'>
 
 /** The total number of matching keys, and the first `maxSearchRows` of them. */
-interface Matches {
+interface SearchMatches {
   readonly count: number
-  readonly first: readonly OwnedKey[]
+  readonly first: readonly KeyWithOwner[]
 }
 
 /**
@@ -50,7 +50,7 @@ export class KeySearch {
   readonly #owners: KeyOwners
   readonly #query: KeyQuery
   readonly #lowercaseText: string
-  #activeScan: Generator<void, Matches, undefined> | undefined
+  #activeScan: Generator<void, SearchMatches, undefined> | undefined
   /** Matching keys that have changed, by peer. Holds at most `maxPendingChanges` in total. */
   readonly #pendingChanges = new Map<string, Set<string>>()
   #pendingCount = 0
@@ -58,7 +58,7 @@ export class KeySearch {
    * How many more matching keys can be deleted before the search is rerun to refill the client's truncated result.
    * Infinity if the result contains all matches.
    */
-  #removalsUntilRefill = Infinity
+  #deletionsUntilRerun = Infinity
   /** The number of matches that the search found, plus the number of keys set since then. */
   #matchCountUpperBound = 0
   #activeRecount: Generator<void, number, undefined> | undefined
@@ -115,7 +115,7 @@ export class KeySearch {
       yield
       if (done !== true) continue
       this.#activeScan = undefined
-      this.#removalsUntilRefill = value.count > maxSearchRows ? maxSearchRows / 2 : Infinity
+      this.#deletionsUntilRerun = value.count > maxSearchRows ? maxSearchRows / 2 : Infinity
       this.#matchCountUpperBound = value.count
       const { set } = yield* this.#readRows(value.first)
       return { found: { want: this.#query, count: value.count }, set }
@@ -124,7 +124,7 @@ export class KeySearch {
     if (this.#pendingCount === 0) return counted
     const { set, gone } = yield* this.#readRows([...this.#takeChanges()])
     this.#isCountStale = (this.#matchCountUpperBound += set.length) > maxSearchRows
-    if ((this.#removalsUntilRefill -= gone.length) <= 0) this.restart()
+    if ((this.#deletionsUntilRerun -= gone.length) <= 0) this.restart()
     return { ...counted, ...(set.length > 0 && { set }), ...(gone.length > 0 && { gone }) }
   }
 
@@ -148,13 +148,13 @@ export class KeySearch {
     return (yield* this.#scanKeys()).count
   }
 
-  *#readRows(keys: readonly OwnedKey[]): Generator<undefined, { set: KeyRow[]; gone: OwnedKey[] }> {
+  *#readRows(keys: readonly KeyWithOwner[]): Generator<undefined, { set: KeyRow[]; gone: KeyWithOwner[] }> {
     const set: KeyRow[] = []
-    const gone: OwnedKey[] = []
+    const gone: KeyWithOwner[] = []
     let left = maxCostPerStep
     for (const { peer, key } of keys) {
       const entry = this.#owners.getEntry(peer, key, maxPreviewValueBytes)
-      if ((left -= rowCost) <= 0) {
+      if ((left -= rowBuildCost) <= 0) {
         left = maxCostPerStep
         yield
       }
@@ -164,7 +164,7 @@ export class KeySearch {
     return { set, gone }
   }
 
-  *#takeChanges(): Generator<OwnedKey> {
+  *#takeChanges(): Generator<KeyWithOwner> {
     let left = maxChangesPerTick
     for (const [peer, keys] of this.#pendingChanges) {
       for (const key of keys) {
@@ -177,12 +177,12 @@ export class KeySearch {
     }
   }
 
-  *#scanKeys(): Generator<void, Matches, undefined> {
-    const found = new TopN<OwnedKey>(maxSearchRows, (a, b) => compareOwners(a.peer, b.peer))
+  *#scanKeys(): Generator<void, SearchMatches, undefined> {
+    const found = new TopN<KeyWithOwner>(maxSearchRows, (a, b) => compareOwners(a.peer, b.peer))
     let count = 0
     let left = maxCostPerStep
     for (const peer of this.#query.peer === undefined ? this.#owners.names() : [this.#query.peer]) {
-      if ((left -= ownerCost) <= 0) {
+      if ((left -= ownerScanCost) <= 0) {
         left = maxCostPerStep
         yield
       }

@@ -12,7 +12,7 @@ const timestampToleranceMs = 2_000
 /** Maximum number of membership messages kept for display after their sender's log is gone. */
 export const maxRetainedMessages = 2_000
 
-const verdictOrder = { suspect: 0, dead: 1, alive: 2 }
+const reportedStateOrder = { suspect: 0, dead: 1, alive: 2 }
 
 export interface MembershipUpdatesDeps {
   readonly clock: Pick<Clock, 'now' | 'wall'>
@@ -79,7 +79,10 @@ export class MembershipUpdates {
     // Don't sort by the timestamp `at`, because a suspicion that was delayed in a socket can look newer than its
     // refutation.
     return newMessages.sort(
-      (a, b) => a.incarnation - b.incarnation || a.beat - b.beat || verdictOrder[a.verdict] - verdictOrder[b.verdict],
+      (a, b) =>
+        a.incarnation - b.incarnation ||
+        a.beat - b.beat ||
+        reportedStateOrder[a.verdict] - reportedStateOrder[b.verdict],
     )
   }
 

@@ -81,7 +81,7 @@ export interface JobStatusRow extends Partial<JobRow> {
 }
 
 /** The response to `GET /queues/<name>?state=finished`. */
-export interface FinishedRows {
+export interface FinishedJobsPage {
   readonly jobs: readonly JobStatusRow[]
   /** The cursor for the next page. Absent on the last page. */
   readonly next?: string
@@ -99,12 +99,12 @@ export interface JobPage {
 /** The WebSocket subprotocol. An incompatible version must use a different name. */
 export const liveProtocol = 'telepathine.live.v1'
 /** The protocol version, sent in `hello` and `snapshot` messages. Adding fields or tables doesn't change it. */
-export const liveVersion = 1
+export const liveProtocolVersion = 1
 /** Minimum time between two feed updates (ticks), in ms. */
-export const tickMs = 200
+export const tickIntervalMs = 200
 
 /** The WebSocket close codes that the peer uses. On shutdown, it uses the standard code 1001 from RFC 6455. */
-export const LiveClose = {
+export const LiveCloseCode = {
   /** The client sent an invalid message, or too many messages. */
   badRequest: 4400,
   /** The token in the `hello` message or the `Authorization` header is missing or wrong. */

@@ -6,7 +6,7 @@ export interface Row {
 }
 
 /** A table that computes the diff between consecutive updates. */
-export class Table<R extends Row> {
+export class FeedTable<R extends Row> {
   #rows = new Map<string, R>()
 
   /** All rows as of the last update. */

@@ -20,7 +20,7 @@ import type {
 } from './protocol.js'
 import type { QueueStatus } from './queue-status.js'
 import type { MembershipUpdates } from './membership-updates.js'
-import { Table } from './table.js'
+import { FeedTable } from './table.js'
 
 /** Maximum length of a string that a peer reports about itself, such as its metadata or tags. */
 const maxTextLength = 300
@@ -48,16 +48,16 @@ export interface LiveTablesDeps {
 export class LiveTables {
   readonly #deps: LiveTablesDeps
   readonly #keyCounts: KeyCounts
-  readonly #peers = new Table<PeerRow>()
-  readonly #membershipUpdates = new Table<MembershipUpdateRow>()
-  readonly #workers = new Table<WorkerRow>()
-  readonly #apps = new Table<AppRow>()
-  readonly #queues = new Table<QueueRow>()
-  readonly #seedRejections = new Table<SeedRejectionRow>()
+  readonly #peers = new FeedTable<PeerRow>()
+  readonly #membershipUpdates = new FeedTable<MembershipUpdateRow>()
+  readonly #workers = new FeedTable<WorkerRow>()
+  readonly #apps = new FeedTable<AppRow>()
+  readonly #queues = new FeedTable<QueueRow>()
+  readonly #seedRejections = new FeedTable<SeedRejectionRow>()
   readonly #owners: KeyOwners
-  readonly #shared = new Table<SharedRow>()
-  readonly #problems = new Table<ProblemRow>()
-  readonly #entities = new Table<EntityRow>()
+  readonly #shared = new FeedTable<SharedRow>()
+  readonly #problems = new FeedTable<ProblemRow>()
+  readonly #entities = new FeedTable<EntityRow>()
 
   constructor(deps: LiveTablesDeps) {
     this.#deps = deps
@@ -113,7 +113,7 @@ export class LiveTables {
 
   /** Discards the key counts in progress. Call this when no more updates are expected for a while. */
   pause(): void {
-    this.#keyCounts.pause()
+    this.#keyCounts.discardPartialCounts()
   }
 
   #peerRows(members: readonly Member[]): PeerRow[] {

@@ -7,12 +7,12 @@ import { TelepathineError } from '../../common/errors.js'
 import type { CallOptions, Dispatcher, GatherOptions, GatherOutcome } from '../../work/index.js'
 import { HTTPError, toHTTPError } from '../errors.js'
 import {
-  sendOutcome,
+  sendJobOutcome,
   discardJob,
   enqueueTask,
   parseBooleanHeader,
   isDurableTask,
-  isQueueToken,
+  looksLikeJobId,
 } from '../durable-tasks.js'
 import { parseInteger, type Exchange } from '../exchange.js'
 import { toJSON } from '../json.js'
@@ -119,7 +119,7 @@ export function jobRoutes(
       responses: { 200: {}, 202: pendingBodySpec },
       handler: async (exchange) => {
         const given = exchange.parameter('token')
-        if (!results.has(given) && isQueueToken(work, given)) return sendOutcome(work, exchange, given)
+        if (!results.has(given) && looksLikeJobId(work, given)) return sendJobOutcome(work, exchange, given)
         const { token, outcome } = results.find(given)
         if (outcome) exchange.send(outcome.status, 'application/json', outcome.text)
         else exchange.json(202, { token, done: false }, { 'retry-after': '1' })
@@ -133,7 +133,7 @@ export function jobRoutes(
       responses: { 204: null },
       handler: async (exchange) => {
         const token = exchange.parameter('token')
-        if (!results.has(token) && isQueueToken(work, token)) return discardJob(work, exchange, token)
+        if (!results.has(token) && looksLikeJobId(work, token)) return discardJob(work, exchange, token)
         const result = results.find(token)
         result.cancel()
         results.remove(result)
@@ -237,10 +237,10 @@ function respondAsync(task: Task, results: AsyncResults, exchange: Exchange): vo
   const cancelled = new AbortController()
   const result = results.add(() => cancelled.abort())
   task.result(cancelled.signal).then(
-    (value) => results.settle(result, 200, `${toJSON(value)}\n`),
+    (value) => results.storeResponse(result, 200, `${toJSON(value)}\n`),
     (error: unknown) => {
       const httpError = toHTTPError(task.mapError(error))
-      results.settle(result, httpError.status, `${toJSON({ error: httpError.body })}\n`)
+      results.storeResponse(result, httpError.status, `${toJSON({ error: httpError.body })}\n`)
     },
   )
   const { token } = result

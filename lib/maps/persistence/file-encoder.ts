@@ -1,4 +1,4 @@
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { iterateRows } from '../../gossip/state/row-remap.js'
 import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
 import { EntryEncoder } from '../../gossip/tables/stream.js'
@@ -40,10 +40,10 @@ export class FileEncoder {
       for (const row of tableRows) {
         frame.encoder.write(entries, table, row, frame.now)
         if (entries.length < thresholds.persistFrameBytes) continue
-        crossings.persistFrameBytes++
+        thresholdHits.persistFrameBytes++
         writeFrame(chunk, this.bytes + chunk.length, frame.metadata, entries.take())
         if (chunk.length >= thresholds.persistChunkBytes) {
-          crossings.persistChunkBytes++
+          thresholdHits.persistChunkBytes++
           yield this.#takeChunk(chunk)
         }
         frame = this.#startFrame()

@@ -51,7 +51,7 @@ export function writeFrame(writer: Writer, offset: number, metadata: FrameMetada
   const prefix = json.take()
   const length = prefix.length + entries.length
   writer.u32(length)
-  writer.u32(computeLengthCheck(length, offset))
+  writer.u32(hashLengthAndOffset(length, offset))
   writer.u32(updateChecksum(updateChecksum(initialChecksum, prefix), entries))
   writer.raw(prefix)
   writer.raw(entries)
@@ -61,7 +61,7 @@ export function writeFrame(writer: Writer, offset: number, metadata: FrameMetada
  * Hashes a frame's length together with its file offset. When the scanner searches for the next frame after damaged
  * data, the offset keeps it from accepting a frame that is embedded in a stored value.
  */
-function computeLengthCheck(length: number, offset: number): number {
+function hashLengthAndOffset(length: number, offset: number): number {
   return mix32(length ^ ~offset)
 }
 
@@ -102,7 +102,7 @@ export class FrameScanner {
     this.neededBytes = headerBytes
     for (; reader.left >= headerBytes; reader.at = this.offset - base) {
       const length = reader.u32()
-      if (reader.u32() !== computeLengthCheck(length, this.offset) || length > maxBodyBytes) {
+      if (reader.u32() !== hashLengthAndOffset(length, this.offset) || length > maxBodyBytes) {
         this.offset++
         continue
       }

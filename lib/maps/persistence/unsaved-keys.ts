@@ -1,10 +1,10 @@
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 import { entryOverheadBytes } from '../../gossip/config.js'
 import type { TableStore } from '../../gossip/tables/store.js'
 import type { Table } from '../../gossip/tables/table.js'
 
 /** Once this fraction of the data has changed, writing a snapshot costs about as much as looking up each key. */
-const snapshotFraction = 1 / 4
+const snapshotThresholdFraction = 1 / 4
 
 /** Tables, each with the rows to save. A row number is valid only until the next write or event loop iteration. */
 export type RowsByTable = Iterable<readonly [Table, Iterable<number>]>
@@ -41,8 +41,8 @@ export class UnsavedKeys {
     if (keys === undefined) this.#keys.set(table, (keys = new Set()))
     const { size } = keys
     if (keys.add(table.keyAt(row)).size === size || ++this.#count < thresholds.minUnsavedKeys) return
-    if (this.#count * entryOverheadBytes < snapshotFraction * this.#store.bytes) return
-    crossings.minUnsavedKeys++
+    if (this.#count * entryOverheadBytes < snapshotThresholdFraction * this.#store.bytes) return
+    thresholdHits.minUnsavedKeys++
     this.#needsSnapshot = true
     this.#keys.clear()
   }

@@ -5,7 +5,7 @@ import { type PeerPort, getPeerPort } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Telepathine } from '../../telepathine.js'
 import { Dispatcher, type Call, type Withdraw } from '../../work/index.js'
-import { emitSource, toValueSource } from '../../work/server/sources.js'
+import { emitSourceValues, toValueSource } from '../../work/server/sources.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { attachActor, type Actor } from './actor.js'
 import type { AgentAdvertisement } from '../mapper/agent-registry.js'
@@ -13,7 +13,13 @@ import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader
 import { PushInbox, type PushOutcome } from './inbox.js'
 import { PeerErrorReporter } from '../errors.js'
 import { Mapper } from '../mapper/mapper.js'
-import { parseAgentOptions, checkStatus, defaultGraceMs, parseGraceOption, type AgentSettings } from '../options.js'
+import {
+  parseAgentOptions,
+  checkStatusFunction,
+  defaultGraceMs,
+  parseGraceOption,
+  type AgentSettings,
+} from '../options.js'
 import { getExceptionHandler, invokeAction, ActorRoutes, type Action } from './routes.js'
 import { StatusPublisher } from './status-publisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from '../types.js'
@@ -154,7 +160,7 @@ export class Agent {
 
   /** Sets the status function and immediately publishes its result. */
   set status_proc(status: (() => unknown) | undefined) {
-    this.#statusProc = checkStatus(status)
+    this.#statusProc = checkStatusFunction(status)
     this.#statusPublisher.ping()
   }
 
@@ -389,7 +395,7 @@ export class Agent {
     const outcome: unknown = isThenable(returned) ? await returned : returned
     const source = isGenerator(outcome) ? toValueSource(outcome) : undefined
     if (source === undefined) return seal(outcome)
-    return emitSource({ signal: deliverable.signal, emit, seal }, source, this.#port.clock)
+    return emitSourceValues({ signal: deliverable.signal, emit, seal }, source, this.#port.clock)
   }
 
   async #isAllowed(deliverable: Deliverable): Promise<boolean> {

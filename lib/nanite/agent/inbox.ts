@@ -84,7 +84,7 @@ export class PushInbox {
   /** The accepted pushes. Bounded by the number of slots plus the queue length. */
   readonly #pushes = new Set<AcceptedPush>()
   readonly #withdrawService: Withdraw
-  readonly #unobserve: () => void
+  readonly #stopObservingPeer: () => void
   #waitingBytes = 0
   #isDraining = false
 
@@ -99,7 +99,10 @@ export class PushInbox {
     })
     const pushes = this.#router.server.services.get(pushServiceName) as LocalService
     pushes.isInternal = true
-    this.#unobserve = port.observe({ started: () => (this.#isDraining = false), stopping: () => this.abandon() })
+    this.#stopObservingPeer = port.observe({
+      started: () => (this.#isDraining = false),
+      stopping: () => this.abandon(),
+    })
   }
 
   get isBusy(): boolean {
@@ -129,7 +132,7 @@ export class PushInbox {
     const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
     if (graceMs > 0) await settledWithin(this.#deps.port.clock, graceMs, outcomes)
     this.abandon()
-    this.#unobserve()
+    this.#stopObservingPeer()
     await withdrawn
   }
 

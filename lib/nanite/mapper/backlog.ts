@@ -10,15 +10,15 @@ export const retryIntervalMs = 100
  * A queue of items that are waiting for the same agents. Items that an agent has rejected are older than unsent ones,
  * so they are sent first.
  */
-type Lane<T> = readonly [rejected: Set<T>, unsent: Set<T>]
+type BacklogQueue<T> = readonly [rejected: Set<T>, unsent: Set<T>]
 
 /**
  * Holds items until an agent has capacity for them. Items that need the same agents share a FIFO queue, called a lane,
  * and a blocked lane doesn't delay the others.
  */
-export class CapacityBacklog<T extends { readonly lane: string }> {
+export class CapacityBacklog<T extends { readonly queueKey: string }> {
   /** The non-empty lanes, by key. The mapper limits the total number of items. */
-  readonly #lanes = new Map<string, Lane<T>>()
+  readonly #queues = new Map<string, BacklogQueue<T>>()
   readonly #clock: Clock
   readonly #send: (item: T) => boolean
   #cancelTimer: (() => void) | undefined
@@ -31,28 +31,28 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
   }
 
   /** Whether any items are waiting in a lane. */
-  has(lane: string): boolean {
-    return this.#lanes.has(lane)
+  has(queueKey: string): boolean {
+    return this.#queues.has(queueKey)
   }
 
   add(item: T, wasRejected: boolean): void {
-    const lane = this.#lanes.get(item.lane) ?? [new Set(), new Set()]
-    this.#lanes.set(item.lane, lane)
-    lane[wasRejected ? 0 : 1].add(item)
-    this.#cancelTimer ??= this.#clock.after(retryIntervalMs, () => this.#tick())
+    const queue = this.#queues.get(item.queueKey) ?? [new Set(), new Set()]
+    this.#queues.set(item.queueKey, queue)
+    queue[wasRejected ? 0 : 1].add(item)
+    this.#cancelTimer ??= this.#clock.after(retryIntervalMs, () => this.#handleRetryTimer())
   }
 
   /** Removes an item. Returns false if it was not waiting. */
   delete(item: T): boolean {
-    const lane = this.#lanes.get(item.lane)
-    if (lane === undefined || !lane.some((items) => items.delete(item))) return false
-    if (lane.every(({ size }) => size === 0)) this.#lanes.delete(item.lane)
+    const queue = this.#queues.get(item.queueKey)
+    if (queue === undefined || !queue.some((items) => items.delete(item))) return false
+    if (queue.every(({ size }) => size === 0)) this.#queues.delete(item.queueKey)
     return true
   }
 
   /** Schedules a retry, because an agent may have capacity now. */
   retrySoon(): void {
-    if (this.#lanes.size === 0) return
+    if (this.#queues.size === 0) return
     this.#cancelImmediateRetry ??= this.#clock.soon(() => {
       this.#cancelImmediateRetry = undefined
       this.#retry()
@@ -64,22 +64,23 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
     this.#cancelTimer?.()
     this.#cancelImmediateRetry?.()
     this.#cancelTimer = this.#cancelImmediateRetry = undefined
-    const items = [...this.#lanes.values()].flatMap(([rejected, unsent]) => [...rejected, ...unsent])
-    this.#lanes.clear()
+    const items = [...this.#queues.values()].flatMap(([rejected, unsent]) => [...rejected, ...unsent])
+    this.#queues.clear()
     return items
   }
 
-  #tick(): void {
+  #handleRetryTimer(): void {
     this.#retry()
-    this.#cancelTimer = this.#lanes.size === 0 ? undefined : this.#clock.after(retryIntervalMs, () => this.#tick())
+    this.#cancelTimer =
+      this.#queues.size === 0 ? undefined : this.#clock.after(retryIntervalMs, () => this.#handleRetryTimer())
   }
 
   #retry(): void {
-    for (const lane of this.#lanes.values()) this.#flushLane(lane)
+    for (const queue of this.#queues.values()) this.#flushQueue(queue)
   }
 
-  #flushLane(lane: Lane<T>): void {
-    for (const items of lane) {
+  #flushQueue(queue: BacklogQueue<T>): void {
+    for (const items of queue) {
       for (const item of items) {
         if (!this.#send(item)) return
         this.delete(item)

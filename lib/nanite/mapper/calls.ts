@@ -6,7 +6,7 @@ import type { Job } from './job.js'
 import { decodeReply, pushFailures, pushServiceName, serviceName, type PushFailure } from '../wire.js'
 
 /** One attempt to run a request on an agent. */
-export interface Attempt {
+export interface DeliveryAttempt {
   readonly work: Dispatcher
   readonly request: EncodedValue
   readonly to: { readonly target: string; readonly timeout: number }
@@ -17,7 +17,7 @@ export interface Attempt {
  *
  * @throws Rejects with a `CallError`.
  */
-export async function sendRequest({ work, request, to }: Attempt, job: Job): Promise<void> {
+export async function sendRequest({ work, request, to }: DeliveryAttempt, job: Job): Promise<void> {
   for await (const chunk of work.stream(serviceName, request, to)) {
     const reply = decodeReply(chunk)
     if (reply === undefined) throw new TelepathineError('ERR_VALUE', `${to.target} sent an invalid reply`)
@@ -32,7 +32,7 @@ export async function sendRequest({ work, request, to }: Attempt, job: Job): Pro
  *
  * @throws Rejects with a `CallError`.
  */
-export async function sendTrackedPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
+export async function sendTrackedPush({ work, request, to }: DeliveryAttempt, onAccepted: () => void): Promise<void> {
   // Detach the call, so that the push isn't cancelled when the action that sent it ends.
   for await (const reply of work.stream(pushServiceName, request.bytes, { ...to, detached: true })) {
     if (reply === 'done') return
@@ -53,7 +53,7 @@ export async function sendTrackedPush({ work, request, to }: Attempt, onAccepted
  *
  * @throws Rejects with a `CallError`.
  */
-export async function sendLegacyPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
+export async function sendLegacyPush({ work, request, to }: DeliveryAttempt, onAccepted: () => void): Promise<void> {
   await work.push(serviceName, request, to)
   onAccepted()
 }

@@ -48,7 +48,7 @@ interface Delivery {
   busyCount: number
   lastFailure?: DeliveryFailure | undefined
   /** The key of the backlog queue in which the delivery waits. Empty if the request doesn't wait for capacity. */
-  lane: string
+  queueKey: string
   cancelTimer?: () => void
 }
 
@@ -83,7 +83,7 @@ export class DirectSender {
     outgoing.job.addTargets(agents)
     const isSingleTarget = agents.length === 1
     for (const { identity: agent } of agents) {
-      this.#sendOrQueue({ outgoing, agent, isSingleTarget, tried: new Set(), busyCount: 0, lane: '' })
+      this.#sendOrQueue({ outgoing, agent, isSingleTarget, tried: new Set(), busyCount: 0, queueKey: '' })
     }
   }
 
@@ -93,7 +93,7 @@ export class DirectSender {
   }
 
   /** Gives up on the deliveries that are waiting for capacity, because no agent is reachable. */
-  abandonWaiting(failure: DeliveryFailure): void {
+  abandonWaitingDeliveries(failure: DeliveryFailure): void {
     for (const delivery of this.#backlog.clear()) this.#giveUp(delivery, failure)
   }
 
@@ -116,8 +116,8 @@ export class DirectSender {
   #sendOrQueue(delivery: Delivery, state: 'new' | 'refused' = 'new'): void {
     const { outgoing } = delivery
     const { clock } = this.#deps
-    if (outgoing.waitsForCapacity) delivery.lane = laneKey(delivery)
-    if (!this.#backlog.has(delivery.lane) && this.#trySend(delivery)) return
+    if (outgoing.waitsForCapacity) delivery.queueKey = getBacklogQueueKey(delivery)
+    if (!this.#backlog.has(delivery.queueKey) && this.#trySend(delivery)) return
     this.#backlog.add(delivery, state === 'refused')
     delivery.cancelTimer = setLongTimeout(clock, (outgoing.dueAt ?? Infinity) - clock.now(), () => {
       if (!this.#backlog.delete(delivery)) return
@@ -171,8 +171,8 @@ export class DirectSender {
     return this.choose(type, settings, (other) => this.#hasCapacity(other) && !tried.has(other.identity))[0] ?? agent
   }
 
-  #hasCapacity({ room, outstanding }: KnownAgent): boolean {
-    return room.hasCapacity(outstanding, this.#deps.clock.now())
+  #hasCapacity({ capacityEstimate, outstanding }: KnownAgent): boolean {
+    return capacityEstimate.hasCapacity(outstanding, this.#deps.clock.now())
   }
 
   /** Sends a delivery to an agent and handles the outcome. Never rejects. */
@@ -184,7 +184,7 @@ export class DirectSender {
     try {
       await this.#callAgent(outgoing, agent, () => {
         isAccepted = true
-        agent.room.recordAccepted(agent.outstanding)
+        agent.capacityEstimate.recordAccepted(agent.outstanding)
         this.#backlog.retrySoon()
         outgoing.job.addResult(agent.identity, undefined)
       })
@@ -193,7 +193,7 @@ export class DirectSender {
     }
     agent.outstanding--
     this.#backlog.retrySoon()
-    if (error === undefined) return isAccepted ? undefined : agent.room.recordAccepted(agent.outstanding)
+    if (error === undefined) return isAccepted ? undefined : agent.capacityEstimate.recordAccepted(agent.outstanding)
     // The mapper is stopping, but that isn't a failure. The agent still runs a push that it has accepted, and reports
     // it as lost if it can't.
     if (isAccepted && error.code === 'ERR_STOPPED') return
@@ -204,7 +204,11 @@ export class DirectSender {
     this.#handleAttemptFailure(delivery, agent, error)
   }
 
-  async #callAgent(outgoing: OutgoingRequest, { identity, room }: KnownAgent, accepted: () => void): Promise<void> {
+  async #callAgent(
+    outgoing: OutgoingRequest,
+    { identity, capacityEstimate }: KnownAgent,
+    accepted: () => void,
+  ): Promise<void> {
     const { clock, stalls, requests, pushes } = this.#deps
     const { request, job, settings } = outgoing
     if (request instanceof Error) throw request
@@ -212,11 +216,14 @@ export class DirectSender {
     if (recovery !== undefined) await recovery
     const now = clock.now()
     outgoing.dueAt ??= now + settings.defaultTimeoutMs
-    room.recordSent(now)
+    capacityEstimate.recordSent(now)
     // Use at least 1 ms, because 0 would disable the timeout.
     const to = { target: identity, timeout: Math.max(outgoing.dueAt - now, 1) }
     if (!outgoing.isPush) return sendRequest({ work: requests, request, to }, job)
-    return (room.capacity === undefined ? sendLegacyPush : sendTrackedPush)({ work: pushes, request, to }, accepted)
+    return (capacityEstimate.capacity === undefined ? sendLegacyPush : sendTrackedPush)(
+      { work: pushes, request, to },
+      accepted,
+    )
   }
 
   #handleAttemptFailure(delivery: Delivery, agent: KnownAgent, error: CallError): void {
@@ -224,7 +231,7 @@ export class DirectSender {
     if (error.code === 'ERR_HANDLER' && !outgoing.isPush)
       return outgoing.job.addError(agent.identity, error.cause as Error)
     const isBusy = error.code === 'ERR_BUSY'
-    if (isBusy) agent.room.recordRejected(agent.outstanding)
+    if (isBusy) agent.capacityEstimate.recordRejected(agent.outstanding)
     const isGivenUp = isBusy && !outgoing.waitsForCapacity && ++delivery.busyCount >= maxBusyAttempts
     if (this.#isStopped || isGivenUp || !isNotStarted(error))
       return this.#deps.onFailure(outgoing, agent.identity, error)
@@ -258,7 +265,7 @@ function canUseAnyAgent({
  * Returns the key of the backlog queue for a delivery. Deliveries that are waiting for the same agents have the same
  * key.
  */
-function laneKey(delivery: Delivery): string {
+function getBacklogQueueKey(delivery: Delivery): string {
   const { job, settings } = delivery.outgoing
   return canUseAnyAgent(delivery) ? JSON.stringify([job.type, settings.tags]) : `to ${delivery.agent}`
 }

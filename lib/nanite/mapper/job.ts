@@ -112,7 +112,7 @@ export class Job<T = unknown> {
   /** @internal */
   addResult(agent: string, result: T): void {
     this.results[agent] = result
-    this.#settleTarget(agent)
+    this.#markTargetDone(agent)
   }
 
   /** @internal Records that the action threw an exception. */
@@ -124,10 +124,10 @@ export class Job<T = unknown> {
   /** @internal */
   addMissing(agent: string, reason: string): void {
     this.missing.push({ agent, reason })
-    this.#settleTarget(agent)
+    this.#markTargetDone(agent)
   }
 
-  #settleTarget(agent: string): void {
+  #markTargetDone(agent: string): void {
     const at = this.targets.indexOf(agent)
     if (at !== -1) this.targets.splice(at, 1)
     if (this.targets.length > 0 || this.#isCompleted) return

@@ -24,7 +24,7 @@ import {
   type RequestSettings,
 } from '../options.js'
 import { toLostPushError, type DeliveryFailure, type OutgoingRequest } from './outgoing-request.js'
-import { PendingRequests, type DrainGoal } from './pending.js'
+import { PendingRequests, type DrainCondition } from './pending.js'
 import { QueueSender } from './queue-sender.js'
 import { AgentSelector } from './selectors.js'
 import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
@@ -102,13 +102,13 @@ export class Mapper {
   readonly #directSender: DirectSender
   readonly #offlineQueue: OfflineQueue<OutgoingRequest>
   readonly #queueSender: QueueSender
-  readonly #unobserve: () => void
+  readonly #stopObservingPeer: () => void
   readonly #removeShutdownHooks: () => void
   readonly #shutdown: LayerShutdown
   #isOpen = false
   #isStopped = false
   /** What `stop()` waits for: only for pushes to reach an agent or the queue, or for all requests to complete. */
-  #drainGoal: DrainGoal = 'handed over'
+  #drainCondition: DrainCondition = 'handed over'
 
   /**
    * Creates a mapper on `peer`.
@@ -151,9 +151,9 @@ export class Mapper {
       pushes,
       onFailure,
       onUnreachable: (outgoing, agent, failure) => this.#handleUnreachable(outgoing, agent, failure),
-      reopen: (outgoing) => this.#reopenPush(outgoing),
+      reopen: (outgoing) => this.#markPushPendingAgain(outgoing),
     })
-    this.#unobserve = this.#port.observe({
+    this.#stopObservingPeer = this.#port.observe({
       started: () => this.#stallDetector.start(),
       stopping: () => {
         this.#stallDetector.stop()
@@ -270,7 +270,7 @@ export class Mapper {
   stop(options?: StopOptions): Promise<void> {
     if (this.#shutdown.stopped !== undefined) return this.#shutdown.stop(parseRepeatedStopGrace(options))
     const graceMs = parseGraceOption(options)
-    if (graceMs !== undefined) this.#drainGoal = 'complete'
+    if (graceMs !== undefined) this.#drainCondition = 'complete'
     return this.#shutdown.stop(graceMs, defaultGraceMs)
   }
 
@@ -290,13 +290,13 @@ export class Mapper {
   }
 
   async #stop(): Promise<void> {
-    const [goal, { graceMs }] = [this.#drainGoal, this.#shutdown]
+    const [goal, { graceMs }] = [this.#drainCondition, this.#shutdown]
     this.#isStopped = true
     if (graceMs > 0 && !this.#pendingRequests.hasReached(goal))
       await awaited(this.#port.clock, this.#pendingRequests.waitUntil(goal, graceMs))
     // Yield first, because a callback below may call `stop()` again, and must see that shutdown is already in progress.
     await Promise.resolve()
-    this.#unobserve()
+    this.#stopObservingPeer()
     this.#removeShutdownHooks()
     this.#stallDetector.stop()
     this.#registry.close()
@@ -411,7 +411,7 @@ export class Mapper {
   }
 
   /** Makes a push pending again after an agent that had accepted it failed to finish it. */
-  #reopenPush(outgoing: OutgoingRequest): OutgoingRequest {
+  #markPushPendingAgain(outgoing: OutgoingRequest): OutgoingRequest {
     const reopened = { ...outgoing, job: this.#createJob(outgoing.job.type, outgoing.job.token, outgoing.settings) }
     this.#pendingRequests.add(reopened)
     return reopened
@@ -431,7 +431,7 @@ export class Mapper {
    */
   #handlePeerStopped(): void {
     const message = `${this.identity} was stopped`
-    this.#directSender.abandonWaiting({ code: 'ERR_STOPPED', message })
+    this.#directSender.abandonWaitingDeliveries({ code: 'ERR_STOPPED', message })
     this.#pendingRequests.releaseWaiters()
     const { size } = this.#offlineQueue
     if (size === 0 || this.#isStopped) return

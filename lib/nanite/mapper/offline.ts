@@ -2,7 +2,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 
 /** Maximum number of waiting items. Additional ones are rejected. */
-const maxWaiting = 10_000
+const maxWaitingItems = 10_000
 
 /**
  * Holds requests that no agent can currently serve, in order. They are retried periodically, and as soon as an agent
@@ -30,8 +30,8 @@ export class OfflineQueue<T> {
 
   /** @throws TelepathineError `ERR_OVERLOAD` if the queue is full */
   checkCapacity(): void {
-    if (this.#waitingItems.size < maxWaiting) return
-    throw new TelepathineError('ERR_OVERLOAD', `at most ${maxWaiting} requests can wait for an agent`)
+    if (this.#waitingItems.size < maxWaitingItems) return
+    throw new TelepathineError('ERR_OVERLOAD', `at most ${maxWaitingItems} requests can wait for an agent`)
   }
 
   /** Adds an item. If it hasn't been delivered after `ms`, removes it and calls `onExpired`. */

@@ -15,7 +15,7 @@ const maxPendingBytes = 2 ** 30
  * A condition to wait for. `handed over` means that no request is still on its way to an agent or the queue, and
  * `complete` means that no request is pending at all.
  */
-export type DrainGoal = 'handed over' | 'complete'
+export type DrainCondition = 'handed over' | 'complete'
 
 /** Tracks a mapper's requests and pushes whose jobs haven't completed. */
 export class PendingRequests {
@@ -24,7 +24,7 @@ export class PendingRequests {
   readonly #requestSizes = new Map<Job, number>()
   /** Requests on their way to an agent or to the queue. Once they arrive, they run even without the mapper. */
   readonly #inTransit = new Set<Job>()
-  readonly #waiters = new Set<{ readonly goal: DrainGoal; end(): void }>()
+  readonly #waiters = new Set<{ readonly goal: DrainCondition; end(): void }>()
   #totalBytes = 0
 
   constructor(clock: Clock) {
@@ -62,12 +62,12 @@ export class PendingRequests {
     for (const wait of this.#waiters) if (this.hasReached(wait.goal)) wait.end()
   }
 
-  hasReached(goal: DrainGoal): boolean {
+  hasReached(goal: DrainCondition): boolean {
     return (goal === 'complete' ? this.#requestSizes : this.#inTransit).size === 0
   }
 
   /** Resolves when the goal is reached, or after `ms`. */
-  async waitUntil(goal: DrainGoal, ms: number): Promise<void> {
+  async waitUntil(goal: DrainCondition, ms: number): Promise<void> {
     const { promise, resolve: end } = deferred()
     const wait = { goal, end }
     this.#waiters.add(wait)

@@ -10,7 +10,7 @@ const lookupTtlMs = 10_000
 const maxWaitingDatagrams = 64
 
 /** How long to prefer a host's other IP addresses after one turns out to have no route, in milliseconds. */
-const avoidUnroutableMs = 60_000
+const unroutableCooldownMs = 60_000
 
 /** Where to send frames and datagrams for a peer or seed. */
 export interface Destination extends Address {
@@ -66,7 +66,7 @@ export class AddressBook {
   /** Temporarily prefers a host's other addresses, after the OS has reported that there is no route to this one. */
   avoid(address: string): void {
     if (this.#avoidedUntil.size >= maxCacheEntries) this.#avoidedUntil.clear()
-    this.#avoidedUntil.set(address, performance.now() + avoidUnroutableMs)
+    this.#avoidedUntil.set(address, performance.now() + unroutableCooldownMs)
   }
 
   #parse(to: string): Destination | undefined {

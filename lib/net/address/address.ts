@@ -2,7 +2,7 @@ import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import { describeValue, redactAndTruncate, invalidArgument } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
-import { redactLogin, registerSecretsInHost } from '../../common/secrets.js'
+import { redactAddress, registerSecretsInHost } from '../../common/secrets.js'
 
 /** The address of a socket. */
 export interface Address {
@@ -147,6 +147,6 @@ function parseNameOrIPv4(text: string): string | undefined {
 
 function invalidAddressError(what: string, rule: string, value: unknown): TelepathineError {
   const got =
-    typeof value === 'string' ? JSON.stringify(redactAndTruncate(redactLogin(value), 300)) : describeValue(value)
+    typeof value === 'string' ? JSON.stringify(redactAndTruncate(redactAddress(value), 300)) : describeValue(value)
   return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
 }

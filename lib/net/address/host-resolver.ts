@@ -23,7 +23,7 @@ const minRetryDelayMs = 500
  */
 const maxRetryDelayMs = 1_500
 /** A lookup that takes longer than this to fail is considered slow. */
-const slowLookupMs = 1_000
+const slowLookupThresholdMs = 1_000
 /** Maximum number of cached hostnames. At the limit, all are evicted except those with a lookup in progress. */
 const maxCachedNames = 4_096
 
@@ -48,7 +48,7 @@ export class HostResolver {
   readonly #now: () => number
   readonly #entries = new Map<string, HostEntry>()
   /** The hostname that is being looked up again after a slow failure, if any. Only one such lookup runs at a time. */
-  #slowEntry: HostEntry | undefined
+  #activeSlowLookup: HostEntry | undefined
 
   constructor(lookupAll: LookupAll = lookup, now: () => number = () => performance.now()) {
     this.#lookupAll = lookupAll
@@ -68,15 +68,17 @@ export class HostResolver {
       return
     }
     const ageMs = this.#now() - entry.endedAt
-    const isSlow = entry.error !== null && entry.durationMs > slowLookupMs
+    const isSlow = entry.error !== null && entry.durationMs > slowLookupThresholdMs
     const retryDelayMs = Math.max(
       entry.durationMs,
       Math.min(maxRetryDelayMs, minRetryDelayMs * 2 ** (entry.failures - 1)),
     )
     const mayLookUp =
-      entry.error === null ? ageMs > maxAgeMs : ageMs > retryDelayMs && !(isSlow && this.#slowEntry !== undefined)
+      entry.error === null
+        ? ageMs > maxAgeMs
+        : ageMs > retryDelayMs && !(isSlow && this.#activeSlowLookup !== undefined)
     if (!mayLookUp) return callback(entry.error, entry.addresses)
-    if (isSlow) this.#slowEntry = entry
+    if (isSlow) this.#activeSlowLookup = entry
     this.#lookUp(host, entry, callback)
   }
 
@@ -91,7 +93,7 @@ export class HostResolver {
       entry.failures = entry.error === null ? 0 : entry.failures + 1
       entry.endedAt = this.#now()
       entry.durationMs = entry.endedAt - startedAt
-      if (this.#slowEntry === entry) this.#slowEntry = undefined
+      if (this.#activeSlowLookup === entry) this.#activeSlowLookup = undefined
       for (const each of waiting) each(entry.error, entry.addresses)
     })
   }

@@ -14,12 +14,12 @@ import { maxIntermediates, isValidAt, findCertificationPath, countTlsRoles } fro
 /** An incarnation may start this long before its certificate becomes valid, to allow for clock skew. */
 const clockSkewAllowanceMs = 24 * 3_600_000
 /** Up to this total length, concatenating two parts is cheaper than hashing them incrementally. */
-const maxCopiedBytes = 4_096
+const maxConcatBytes = 4_096
 
 /** Signs logs with the private key of the peer's certificate, and verifies other signers against the cluster's CA. */
 export class CertificateSignatures implements SignatureProvider {
   readonly #certificates: Certificates
-  readonly #concatBuffer = Buffer.alloc(maxCopiedBytes)
+  readonly #concatBuffer = Buffer.alloc(maxConcatBytes)
 
   constructor(certificates: Certificates) {
     this.#certificates = certificates
@@ -64,7 +64,7 @@ export class CertificateSignatures implements SignatureProvider {
   /** Returns the first 16 bytes of the SHA-256 hash of both parts. */
   hash(head: BorrowedBytes, rest: Uint8Array): Uint8Array {
     const length = head.length + rest.length
-    if (length > maxCopiedBytes) {
+    if (length > maxConcatBytes) {
       return createHash('sha256').update(asTransientBytes(head)).update(rest).digest().subarray(0, hashBytes)
     }
     this.#concatBuffer.set(head)

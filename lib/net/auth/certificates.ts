@@ -21,7 +21,7 @@ export class Certificates {
   #address: string | undefined
   #leaf!: X509Certificate
   #context!: SecureContextOptions
-  #authority = ''
+  #authorityId = ''
   #authorities: readonly X509Certificate[] = []
   #chain: Uint8Array = new Uint8Array(0)
   #key!: KeyObject
@@ -66,7 +66,7 @@ export class Certificates {
     createSecureContext(context)
     this.#leaf = leaf
     this.#context = context
-    this.#authority = ca!.toString('base64')
+    this.#authorityId = ca!.toString('base64')
     this.#authorities = authorities
     this.#chain = chain
     this.#key = createPrivateKey(key!)
@@ -89,7 +89,7 @@ export class Certificates {
 
   /** An identifier for the trusted CAs, which changes whenever they do. */
   get authority(): string {
-    return this.#authority
+    return this.#authorityId
   }
 
   /** The trusted CA certificates. */

@@ -39,7 +39,7 @@ export class ReplayFilter {
   }
 
   /** Number of senders in memory. */
-  get senders(): number {
+  get senderCount(): number {
     return this.#recentSenders.size + this.#previousSenders.size
   }
 

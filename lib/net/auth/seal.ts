@@ -21,7 +21,7 @@ import { ReplayFilter } from './replay-filter.js'
  * relies on the timestamp in the datagram.
  */
 const magicByte = 0x73
-const sealVersion = versions.datagrams[1]
+const formatVersion = versions.datagrams[1]
 const sessionOffset = 6
 const counterOffset = 14
 const bodyOffset = 18
@@ -29,7 +29,7 @@ const timeBytes = 6
 const tagBytes = 16
 
 /** Bytes that encryption adds to a datagram. */
-export const sealOverheadBytes = bodyOffset + timeBytes + tagBytes
+export const encryptionOverheadBytes = bodyOffset + timeBytes + tagBytes
 
 /**
  * The maximum difference between a datagram's timestamp and the local clock. A replay can succeed only within this
@@ -40,7 +40,7 @@ const maxClockSkewMs = 30_000
 const maxCounter = 2 ** 32 - 1
 
 /** Encrypts and authenticates the datagrams of a secured cluster. */
-export class Seal {
+export class DatagramCipher {
   readonly #keyring: Keyring
   readonly #wallClock: () => number
   readonly #replayFilter: ReplayFilter
@@ -61,7 +61,7 @@ export class Seal {
     const { id, datagrams } = this.#keyring.first
     const header = Buffer.allocUnsafe(bodyOffset + timeBytes)
     header[0] = magicByte
-    header[1] = sealVersion
+    header[1] = formatVersion
     header.writeUInt32BE(id, 2)
     header.set(this.#session, sessionOffset)
     header.writeUInt32BE(this.#nextCounter(), counterOffset)
@@ -75,9 +75,9 @@ export class Seal {
 
   /** Decrypts a datagram, or returns the reason for rejecting it. */
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
-    if (bytes.length < sealOverheadBytes || bytes[0] !== magicByte)
+    if (bytes.length < encryptionOverheadBytes || bytes[0] !== magicByte)
       return securityRejection('not sealed with a network key')
-    if (bytes[1] !== sealVersion) return securityRejection('sealed with a different protocol version')
+    if (bytes[1] !== formatVersion) return securityRejection('sealed with a different protocol version')
     const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
     const key = this.#keyring.find(source.readUInt32BE(2))
     if (key === undefined) return securityRejection('sealed with another network key, or for another cluster')

@@ -5,7 +5,7 @@ import { connect, createServer, type SecureContextOptions } from 'node:tls'
  * Runs an in-memory TLS handshake with the same certificate as both server and client. Resolves with the reason if TLS
  * rejects it. This covers rules that `node:crypto` doesn't expose, such as key usages and critical extensions.
  */
-export function trialHandshake(context: SecureContextOptions): Promise<string | undefined> {
+export function runTrialHandshake(context: SecureContextOptions): Promise<string | undefined> {
   const [clientEnd, serverEnd] = duplexPair()
   return new Promise<string | undefined>((resolve) => {
     const failed = ({ message }: Error): void => resolve(message)

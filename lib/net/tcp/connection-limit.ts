@@ -19,7 +19,7 @@ export class ConnectionLimit {
   readonly #limits: SocketLimits
   readonly #countByHost = new Map<string, number>()
   /** The connections that haven't sent a hello message yet, oldest first, each with the callback that evicts it. */
-  readonly #unidentified = new Map<ConnectionPermit, () => void>()
+  readonly #awaitingHello = new Map<ConnectionPermit, () => void>()
   #total = 0
 
   constructor(limits: SocketLimits) {
@@ -35,26 +35,26 @@ export class ConnectionLimit {
     if (fromHost >= maxInboundPerHost && !isLoopback(host)) {
       return `more than ${maxInboundPerHost} connections from ${host}`
     }
-    if (this.#unidentified.size >= maxUnidentified) this.#evictOldest()
+    if (this.#awaitingHello.size >= maxUnidentified) this.#evictOldest()
     if (this.#total >= maxInbound) return `more than ${maxInbound} connections`
     this.#total++
     this.#countByHost.set(host, fromHost + 1)
     let isHeld = true
     const permit: ConnectionPermit = {
-      markIdentified: () => this.#unidentified.delete(permit),
+      markIdentified: () => this.#awaitingHello.delete(permit),
       release: () => {
         if (!isHeld) return
         isHeld = false
-        this.#unidentified.delete(permit)
+        this.#awaitingHello.delete(permit)
         this.#release(host)
       },
     }
-    this.#unidentified.set(permit, evict)
+    this.#awaitingHello.set(permit, evict)
     return permit
   }
 
   #evictOldest(): void {
-    for (const [permit, evict] of this.#unidentified) {
+    for (const [permit, evict] of this.#awaitingHello) {
       permit.release()
       return evict()
     }

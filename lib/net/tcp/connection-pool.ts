@@ -47,13 +47,13 @@ const lookup = shuffledLookup()
 const dialDelayMs = 300
 
 /** A connection that lasted this long is considered stable, so it is safe to redial without a delay. */
-const stableConnectionMs = 1_000
+const minStableConnectionMs = 1_000
 
 /**
  * The maximum time to wait for pending connections when the port closes. They are checked every `settlePollIntervalMs`.
  */
-const maxSettleMs = 500
-const settlePollIntervalMs = 5
+const pendingWaitTimeoutMs = 500
+const pendingPollIntervalMs = 5
 
 /** The number of event loop iterations needed to read a connection's pending data and then see that it has closed. */
 const closeDetectionIterations = 3
@@ -62,7 +62,7 @@ const closeDetectionIterations = 3
 const progressWindowMs = 5_000
 
 /** An upload smaller than this doesn't delay a request for long, even on a slow link. */
-const minUploadBytes = 32 << 10
+const largeUploadBytes = 32 << 10
 
 const maxOwnAddresses = 64
 
@@ -95,10 +95,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   #keepList: ReadonlySet<string> = new Set()
   /** Links to flush at the end of this event loop iteration. */
   #linksToFlush: PeerLink[] = []
-  readonly #stopSweeps: () => void
+  readonly #cancelSweepTimer: () => void
   readonly #stallDetector: StallDetector
   readonly #inputLimit: InputLimit
-  #isCheckingDead = false
+  #isLivenessCheckRunning = false
   /** Resolves `close()` when the last connection has closed. Undefined until `close()` is called. */
   #onEmpty: (() => void) | undefined
 
@@ -114,7 +114,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#inputLimit = new InputLimit(options.limits.inputBudgetMs, () => performance.now())
     // Sweep only after reading pending input. Otherwise, a stall of this process would make the peers appear
     // unresponsive.
-    this.#stopSweeps = options.coalescer.every(options.limits.sweepIntervalMs, () => setImmediate(() => this.#sweep()))
+    this.#cancelSweepTimer = options.coalescer.every(options.limits.sweepIntervalMs, () =>
+      setImmediate(() => this.#sweep()),
+    )
     this.#stallDetector = new StallDetector(options.coalescer)
     this.#stallDetector.start()
   }
@@ -169,9 +171,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   async #waitWhile(isPending: () => boolean): Promise<void> {
-    const until = performance.now() + maxSettleMs
+    const until = performance.now() + pendingWaitTimeoutMs
     while (!this.#isClosing && isPending() && performance.now() < until)
-      await sleep(refSystemTimers, settlePollIntervalMs)
+      await sleep(refSystemTimers, pendingPollIntervalMs)
   }
 
   #deferDial(link: PeerLink): void {
@@ -206,7 +208,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     for (const connection of before) {
       const { socket, hello, isOutbound } = connection
       if (hello === undefined) {
-        if (isOutbound) this.#redialUnidentified(connection)
+        if (isOutbound) this.#restartDial(connection)
       } else if (authenticator?.rejectionReason(socket as TLSSocket, hello.name) !== undefined) {
         connection.finish()
       }
@@ -228,10 +230,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     const link = this.#links.find(name)
     if (link === undefined) return 'none'
     const since = performance.now() - progressWindowMs
-    if (link.receivingAtMs > since) return 'receiving'
+    if (link.lastPartialReadAtMs > since) return 'receiving'
     const { connection } = link
     const isUnresponsive =
-      connection && connection.unansweredMs >= progressWindowMs && connection.socket.bytesWritten < minUploadBytes
+      connection && connection.unansweredMs >= progressWindowMs && connection.socket.bytesWritten < largeUploadBytes
     return isUnresponsive || link.failedAtMs > since ? 'failing' : 'none'
   }
 
@@ -267,7 +269,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   /** Sends the queued frames, for at most `lingerMs`, and closes all connections. */
   async close(lingerMs: number): Promise<void> {
-    this.#stopSweeps()
+    this.#cancelSweepTimer()
     this.#stallDetector.stop()
     this.#acceptor.close()
     const emptied = deferred()
@@ -296,7 +298,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     const expansion = connection.allowsCompression ? maxExpansion : 1
     if (bytes.length * expansion < largeReadBytes || this.#isRecoveringFromStall(connection)) handle(bytes)
     else this.#inputLimit.run(connection.socket, bytes, handle, expansion)
-    if (connection.hasPartialFrame && connection.link !== undefined) connection.link.receivingAtMs = performance.now()
+    if (connection.hasPartialFrame && connection.link !== undefined)
+      connection.link.lastPartialReadAtMs = performance.now()
   }
 
   /**
@@ -306,7 +309,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   #isRecoveringFromStall({ link }: PeerConnection): boolean {
     return (
       this.#stallDetector.recovery() !== undefined &&
-      performance.now() - (link?.connectedAtMs ?? Infinity) >= stableConnectionMs
+      performance.now() - (link?.connectedAtMs ?? Infinity) >= minStableConnectionMs
     )
   }
 
@@ -347,7 +350,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     const isSameInstance = current?.hello?.instance === hello.instance
     // Distinguish two peers dialing each other at the same time from a reconnect. A peer that reconnects has abandoned
     // the first connection, along with any frames in flight on it.
-    const haveCrossed = connection.isOutbound || performance.now() - link.connectedAtMs < stableConnectionMs
+    const haveCrossed = connection.isOutbound || performance.now() - link.connectedAtMs < minStableConnectionMs
     const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
     if (
       isSameInstance &&
@@ -370,7 +373,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     link.retryTimer = undefined
     link.isDialDeferred = false
     link.connection = connection
-    link.resetBeforeHello = false
+    link.wasClosedBeforeHello = false
     link.connectedAtMs = performance.now()
     link.queue.rewind()
     if (!connection.isOutbound) void this.#delayFirstWrite(connection)
@@ -383,10 +386,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    * detected only in the next poll phase, which falls between the two iterations.
    */
   async #delayFirstWrite(connection: PeerConnection): Promise<void> {
-    connection.mayBeAbandoned = true
+    connection.isCheckingForClose = true
     await nextIteration()
     await nextIteration()
-    connection.mayBeAbandoned = false
+    connection.isCheckingForClose = false
     if (connection.link?.isFlushScheduled === false) connection.link.flush()
   }
 
@@ -498,7 +501,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /** Closes an outgoing connection that hasn't received the peer's hello message yet, and dials again. */
-  #redialUnidentified(connection: PeerConnection): void {
+  #restartDial(connection: PeerConnection): void {
     const link = connection.link
     if (link?.dialingConnection === connection) {
       link.dialingConnection = undefined
@@ -514,19 +517,19 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
    */
   #onCloseBeforeHello(link: PeerLink, code: string | undefined): void {
     const isReset = code === undefined || code === 'ECONNRESET' || code === 'EPIPE'
-    const isFirstReset = isReset && !link.resetBeforeHello
+    const isFirstReset = isReset && !link.wasClosedBeforeHello
     if (isReset && !isFirstReset) {
       const causes = 'it has another key, or is not a peer, or is out of file descriptors (EMFILE)'
       this.#reportRejection(link.name, `closed the connection before its hello: ${causes}`, 'security:closed')
     }
-    link.resetBeforeHello = isFirstReset
+    link.wasClosedBeforeHello = isFirstReset
     if (isFirstReset && !this.#isClosing) this.#dial(link)
     else this.#onDialFailed(link, code === 'ECONNREFUSED' ? 'refused' : 'unreachable')
   }
 
   #onCloseAfterHello(link: PeerLink): void {
     link.queue.rewind()
-    if (performance.now() - link.connectedAtMs >= stableConnectionMs) link.consecutiveFailures = 0
+    if (performance.now() - link.connectedAtMs >= minStableConnectionMs) link.consecutiveFailures = 0
     if ((link.keepConnected || link.queue.frames > 0) && !this.#isClosing) this.#redial(link)
     else this.#reportLinkDown(link, 'closed')
   }
@@ -618,10 +621,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     // A silent peer usually just had nothing to send. Querying the OS is expensive, so do it only for connections that
     // haven't responded to a ping either.
     const pinged = unanswered.filter(({ unansweredMs }) => unansweredMs >= limits.pingAfterMs + limits.sweepIntervalMs)
-    if (this.#isCheckingDead || pinged.length === 0) return
-    this.#isCheckingDead = true
+    if (this.#isLivenessCheckRunning || pinged.length === 0) return
+    this.#isLivenessCheckRunning = true
     const dead = await findDeadConnections(pinged, limits.deadAfterMs)
-    this.#isCheckingDead = false
+    this.#isLivenessCheckRunning = false
     for (const connection of dead) {
       const link = connection.link
       const destination = link && addresses.find(link.name)

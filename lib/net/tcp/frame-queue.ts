@@ -5,7 +5,7 @@ import {
   maxChunkBytes,
   compressChunk,
   encodeChunks,
-  moreBit,
+  moreChunksBit,
   headerBytes,
 } from './frame.js'
 
@@ -172,7 +172,7 @@ export class FrameQueue {
       }
     }
     cursor.sent += length
-    const more = cursor.sent < frame.bytes ? moreBit : 0
+    const more = cursor.sent < frame.bytes ? moreChunksBit : 0
     return { header: bulkBit + more + length, parts, mayCompress: frame.mayCompress }
   }
 }

@@ -30,17 +30,17 @@ export const headerBytes = 4
 export const bulkBit = 0x8000_0000
 
 /** Set in the header of every chunk of a bulk frame except the last. */
-export const moreBit = 0x4000_0000
+export const moreChunksBit = 0x4000_0000
 
 /** The header that ends the stream. */
-export const endHeader = moreBit
+export const endHeader = moreChunksBit
 export const endOfStream: Buffer = Buffer.alloc(headerBytes)
 endOfStream.writeUInt32BE(endHeader)
 
 const compressedBit = 0x2000_0000
 const lengthMask = 0x1fff_ffff
 
-const ackHeader = moreBit + compressedBit
+const ackHeader = moreChunksBit + compressedBit
 
 /** Encodes `count` acknowledgments, which can be written between any two chunks. */
 export function encodeAcks(count: number): Buffer {
@@ -144,7 +144,7 @@ export class FrameDecoder {
   }
 
   /** Bytes allocated for incomplete frames. */
-  get heldBytes(): number {
+  get bufferedBytes(): number {
     return this.#bulkBytes + (this.#partialChunk?.length ?? 0)
   }
 
@@ -197,7 +197,7 @@ export class FrameDecoder {
       return this.allowsCompression ? undefined : { cause: 'malformed', reason: 'unexpected compressed chunk' }
     }
     const bulk = this.#header >= bulkBit
-    const more = (this.#header & moreBit) !== 0
+    const more = (this.#header & moreChunksBit) !== 0
     if (more && !(bulk && length === maxChunkBytes)) {
       return { cause: 'malformed', reason: 'partial chunk that is not the last' }
     }
@@ -247,7 +247,7 @@ export class FrameDecoder {
     if (header < bulkBit) return this.#onFrame(chunk)
     this.#bulkChunks.push(chunk)
     this.#bulkBytes += chunk.length
-    if ((header & moreBit) !== 0) return
+    if ((header & moreChunksBit) !== 0) return
     const frame = this.#bulkChunks.length === 1 ? chunk : Buffer.concat(this.#bulkChunks, this.#bulkBytes)
     this.#bulkChunks = []
     this.#bulkBytes = 0

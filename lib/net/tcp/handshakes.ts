@@ -24,7 +24,7 @@ export class TlsHandshakes {
 
   /** Starts a handshake. Any bytes already read must have been put back with `unshift`. */
   start(socket: Socket, handlers: HandshakeHandlers): void {
-    const key = remoteKey(socket)
+    const key = remoteAddressKey(socket)
     this.#pendingHandshakes.set(key, handlers)
     socket.on('close', () => {
       if (this.#pendingHandshakes.get(key) !== handlers) return
@@ -40,13 +40,13 @@ export class TlsHandshakes {
   }
 
   #takeHandlers(socket: TLSSocket): HandshakeHandlers | undefined {
-    const key = remoteKey(socket)
+    const key = remoteAddressKey(socket)
     const handlers = this.#pendingHandshakes.get(key)
     this.#pendingHandshakes.delete(key)
     return handlers
   }
 }
 
-function remoteKey(socket: Socket): string {
+function remoteAddressKey(socket: Socket): string {
   return `${socket.remoteAddress} ${socket.remotePort}`
 }

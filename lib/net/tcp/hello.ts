@@ -40,8 +40,8 @@ export interface Hello {
  * Maps the top two bits of `serial` to the `compress` option. Earlier releases use these bits for counting, but would
  * need 2³¹ connections to reach the values that allow compression.
  */
-const compressByBits = [false, false, undefined, true]
-const compressByByte = [false, undefined, true]
+const compressOptionByBits = [false, false, undefined, true]
+const compressOptionByByte = [false, undefined, true]
 
 /** Encodes the first bytes of a connection: the preamble, followed by the hello message as a frame. */
 export function encodeHello(hello: Hello): Uint8Array {
@@ -52,7 +52,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   let at = bytes.writeUInt32BE(bytes.length - preamble.length - headerBytes, preamble.length)
   at = bytes.writeUInt8(protocolVersion, at)
   at += bytes.write(hello.instance, at, 'hex')
-  at = bytes.writeUInt32BE(compressByBits.indexOf(hello.compress) * helloSerialModulus + hello.serial, at)
+  at = bytes.writeUInt32BE(compressOptionByBits.indexOf(hello.compress) * helloSerialModulus + hello.serial, at)
   at = bytes.writeUInt16BE(cluster.length, at)
   at += cluster.copy(bytes, at)
   at = bytes.writeUInt16BE(name.length, at)
@@ -81,7 +81,10 @@ export function decodeHello(frame: Uint8Array): Hello | RejectionReason {
       serial: word % helloSerialModulus,
       cluster: utf8.decode(bytes.subarray(15, nameAt)),
       name,
-      compress: byte === undefined ? compressByBits[word >>> 30] : byte < compressByByte.length && compressByByte[byte],
+      compress:
+        byte === undefined
+          ? compressOptionByBits[word >>> 30]
+          : byte < compressOptionByByte.length && compressOptionByByte[byte],
     }
   } catch {
     return malformedHello

@@ -24,19 +24,19 @@ export const largeReadBytes = 8 << 10
  * A read is processed in pieces of this size, with a time check after each, because 64 KiB can hold thousands of small
  * entries.
  */
-const pieceBytes = 16 << 10
+const bytesPerTimeCheck = 16 << 10
 
 /**
  * The input budget grows to this fraction of the time that other work took in each of the last two event loop
  * iterations. A busy process therefore keeps up with its peers, while a single long iteration has no effect.
  */
-const busyInputRatio = 1 / 4
+const inputToOtherWorkRatio = 1 / 4
 
 /**
  * If input processing exceeds its time budget by this factor, reading pauses for a whole event loop iteration. This can
  * happen when code runs for the first time.
  */
-const overrunFactor = 2
+const budgetOverrunFactor = 2
 
 /**
  * Limits the time spent processing input in one event loop iteration, in which Node.js would otherwise read up to 2 MiB
@@ -70,8 +70,8 @@ export class InputLimit {
     let savedBytes = 0
     do {
       const before = this.#now()
-      for (const end = at + pieceBytes; at < bytes.length && at + savedBytes < end;) {
-        savedBytes += handle(bytes.subarray(at, (at += pieceBytes / expansion)))
+      for (const end = at + bytesPerTimeCheck; at < bytes.length && at + savedBytes < end;) {
+        savedBytes += handle(bytes.subarray(at, (at += bytesPerTimeCheck / expansion)))
       }
       budget.spentMs += this.#now() - before
     } while (at < bytes.length && savedBytes === 0 && budget.spentMs < budget.allowedMs)
@@ -97,12 +97,12 @@ export class InputLimit {
   }
 
   #startIteration(otherWorkMs: number): IterationBudget {
-    const allowedMs = Math.max(this.#baseBudgetMs, otherWorkMs * busyInputRatio)
+    const allowedMs = Math.max(this.#baseBudgetMs, otherWorkMs * inputToOtherWorkRatio)
     const budget = { startedAt: this.#now(), allowedMs, spentMs: 0 }
     setImmediate(() => {
       const restMs = this.#now() - budget.startedAt - budget.spentMs
       // A socket resumed now would be read before any timer runs, which would prolong the same iteration.
-      if (budget.spentMs > overrunFactor * allowedMs) setImmediate(() => this.#endIteration(restMs))
+      if (budget.spentMs > budgetOverrunFactor * allowedMs) setImmediate(() => this.#endIteration(restMs))
       else this.#endIteration(restMs)
     })
     return budget

@@ -9,7 +9,7 @@ const shortIterationMs = 0.2
 /** How long {@link closeWhenQuiet} waits for a short event loop iteration without a new connection. */
 const maxQuietWaitMs = 250
 /** After `maxQuietWaitMs`, how long to wait for an iteration of any length without a new connection. */
-const maxBusyWaitMs = 1_000
+const maxExtraWaitMs = 1_000
 
 /**
  * Closes a listening socket right after a short event loop iteration without a new connection. Closing makes the OS
@@ -27,6 +27,6 @@ export async function closeWhenQuiet(server: Server): Promise<void> {
     await nextTurn()
     const now = performance.now()
     if (accepted === before && (now - startedAt < shortIterationMs || now >= until)) server.close()
-    else if (now >= until + maxBusyWaitMs) server.close()
+    else if (now >= until + maxExtraWaitMs) server.close()
   }
 }

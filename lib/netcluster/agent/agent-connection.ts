@@ -121,16 +121,16 @@ export class AgentConnection implements BatchTarget {
   #backlogBytes = 0
   #isStalled = false
   /** The number of missed messages that haven't been reported to the agent yet. */
-  #unreportedMisses = 0
+  #unreportedMissedCount = 0
   /** The number of bytes from the agent that receivers haven't accepted yet. */
   #unacknowledgedBytes = 0
   /** The batches received from the agent that can't be acknowledged yet, oldest first. */
   readonly #unacknowledgedBatches: { readonly messages: number; isDelivered: boolean }[] = []
   /** The number of delivered messages that still need to be acknowledged. */
-  #deliveredMessages = 0
+  #pendingAckCount = 0
   #isAcknowledging = false
   /** Whether the server is shutting down and no longer accepts messages. */
-  #isEnding = false
+  #isClosing = false
 
   constructor(socket: Socket, channel: string, socketdir: string | undefined, handlers: AgentConnectionHandlers) {
     this.#socketdir = socketdir
@@ -165,8 +165,8 @@ export class AgentConnection implements BatchTarget {
   deliver(batch: MessageBatch): void {
     if (!this.#socket.writable) return
     const { buffers, bytes, messages } = batch
-    if (this.#unreportedMisses > 0 || this.#backlogBytes > maxBacklogBytes) {
-      this.#unreportedMisses += messages
+    if (this.#unreportedMissedCount > 0 || this.#backlogBytes > maxBacklogBytes) {
+      this.#unreportedMissedCount += messages
       this.#missedCount += messages
     } else {
       this.#sentCount += messages
@@ -193,10 +193,10 @@ export class AgentConnection implements BatchTarget {
    * been written.
    */
   end(): void {
-    this.#isEnding = true
+    this.#isClosing = true
     if (!this.#hasJoined) return this.destroy()
     this.#socket.resume()
-    this.#endIfSettled()
+    this.#closeIfAllDelivered()
   }
 
   destroy(): void {
@@ -208,7 +208,7 @@ export class AgentConnection implements BatchTarget {
   #countOutgoing(messages: number): void {
     this.#totalMessages += messages
     this.#unflushedMessages += messages
-    if (this.#socket.writableLength > 0 || this.#unreportedMisses > 0) this.#countFile?.write(this.#totalMessages)
+    if (this.#socket.writableLength > 0 || this.#unreportedMissedCount > 0) this.#countFile?.write(this.#totalMessages)
   }
 
   /** Sends a frame, or disconnects an agent that keeps sending requests without reading the responses. */
@@ -217,17 +217,17 @@ export class AgentConnection implements BatchTarget {
     this.#write(encodeFrames([frame]), { bytes: frame.length, messages, release })
   }
 
-  #endIfSettled(): void {
-    if (!this.#isEnding || this.#unacknowledgedBatches.length > 0 || !this.#socket.writable) return
-    this.#reportMisses()
-    if (this.#deliveredMessages > 0) this.#send(encodeCount(frameKinds.acknowledged, this.#deliveredMessages))
-    this.#deliveredMessages = 0
+  #closeIfAllDelivered(): void {
+    if (!this.#isClosing || this.#unacknowledgedBatches.length > 0 || !this.#socket.writable) return
+    this.#reportMissedMessages()
+    if (this.#pendingAckCount > 0) this.#send(encodeCount(frameKinds.acknowledged, this.#pendingAckCount))
+    this.#pendingAckCount = 0
     this.#send(Uint8Array.of(frameKinds.closing))
     this.#socket.end()
   }
 
   #handleData(bytes: Buffer): void {
-    if (this.#isEnding) return
+    if (this.#isClosing) return
     const protocolError = this.#decoder.push(bytes) ?? this.#protocolError
     if (protocolError !== undefined) {
       log('%s of %s is disconnected: %s', this.uuid, this.channel, protocolError)
@@ -244,7 +244,7 @@ export class AgentConnection implements BatchTarget {
    * Records messages from the agent as unacknowledged, which may pause reading. Returns a function to call once all
    * receivers have accepted them.
    */
-  track(messages: readonly Uint8Array[]): () => void {
+  trackUnacknowledged(messages: readonly Uint8Array[]): () => void {
     const bytes = messages.reduce((sum, message) => sum + message.length, 0)
     this.#unacknowledgedBytes += bytes
     if (this.#unacknowledgedBytes > maxUnackedBytes) this.#socket.pause()
@@ -256,8 +256,8 @@ export class AgentConnection implements BatchTarget {
       batch.isDelivered = true
       // Acknowledgments are cumulative, so a batch that was delivered early must wait for the batches before it.
       while (this.#unacknowledgedBatches[0]?.isDelivered === true)
-        this.#deliveredMessages += this.#unacknowledgedBatches.shift()!.messages
-      this.#endIfSettled()
+        this.#pendingAckCount += this.#unacknowledgedBatches.shift()!.messages
+      this.#closeIfAllDelivered()
       if (this.#isAcknowledging) return
       this.#isAcknowledging = true
       setImmediate(() => this.#sendAcknowledgment())
@@ -269,10 +269,10 @@ export class AgentConnection implements BatchTarget {
    * messages delivered in the meantime.
    */
   #sendAcknowledgment(): void {
-    const count = this.#deliveredMessages
+    const count = this.#pendingAckCount
     this.#isAcknowledging = count > 0 && this.#socket.writable
     if (!this.#isAcknowledging) return
-    this.#deliveredMessages = 0
+    this.#pendingAckCount = 0
     this.#send(encodeCount(frameKinds.acknowledged, count), 0, () => this.#sendAcknowledgment())
   }
 
@@ -318,13 +318,13 @@ export class AgentConnection implements BatchTarget {
     written.release?.()
     if (this.#pendingWrites.length > 0) return void this.#timer.refresh()
     this.#isStalled = false
-    this.#reportMisses()
+    this.#reportMissedMessages()
   }
 
-  #reportMisses(): void {
-    const misses = this.#unreportedMisses
+  #reportMissedMessages(): void {
+    const misses = this.#unreportedMissedCount
     if (misses === 0 || !this.#socket.writable) return
-    this.#unreportedMisses = 0
+    this.#unreportedMissedCount = 0
     this.#send(encodeCount(frameKinds.missed, misses), misses)
   }
 

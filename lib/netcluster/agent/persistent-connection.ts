@@ -4,7 +4,7 @@ import { createDebug } from '../../common/debug.js'
 import { SendBuffer } from '../../common/send-buffer.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { TelepathineError } from '../../common/errors.js'
-import { reportToAll } from '../../common/warnings.js'
+import { reportToAllPeers } from '../../common/warnings.js'
 import { SocketDirectory } from '../socket-directory.js'
 import { socketPath } from '../names.js'
 import { ServerConnection } from '../server/server-connection.js'
@@ -19,9 +19,9 @@ const maxRetryDelayMs = 250
  * How long outgoing messages are held after a reconnect. Other agents can take up to their maximum retry delay to
  * reconnect, and would miss anything sent before then.
  */
-const reconnectHoldMs = 2 * maxRetryDelayMs
+const postReconnectSendDelayMs = 2 * maxRetryDelayMs
 /** A server that is down for longer than this isn't just restarting, so a warning is reported. */
-const reportDownAfterMs = 3_000
+const serverDownWarningDelayMs = 3_000
 /**
  * Maximum number of bytes sent to the server but not yet acknowledged. If the server dies, there is no way to know
  * whether they were delivered.
@@ -66,13 +66,13 @@ export class PersistentConnection {
   /** Whether the server has announced on the current connection that it is shutting down. */
   #isServerClosing = false
   /** The number of messages on the current connection that either arrived or were reported as missed. */
-  #accountedMessages = 0
+  #receivedOrMissedCount = 0
   /** Whether `send` has returned false and the `onDrain` handler hasn't been called since. */
   #needsDrain = false
   #isFlushScheduled = false
   /** Whether outgoing messages are being held so that other agents can reconnect. */
-  #isHoldingSends = false
-  #holdTimer: NodeJS.Timeout | undefined
+  #isSendingPaused = false
+  #resumeSendingTimer: NodeJS.Timeout | undefined
 
   constructor(
     channel: string,
@@ -96,14 +96,14 @@ export class PersistentConnection {
   async open(): Promise<void> {
     await new SocketDirectory(this.#socketdir).verify()
     const path = socketPath(this.#socketdir, this.channel)
-    this.#accountedMessages = 0
+    this.#receivedOrMissedCount = 0
     this.#isServerClosing = false
     this.#connection = await ServerConnection.open(
       path,
       this.channel,
       {
         onMessage: (frame) => {
-          this.#accountedMessages++
+          this.#receivedOrMissedCount++
           if (!this.#isClosing) this.#handlers.onMessage(frame)
         },
         onAcknowledged: (messages) => this.#handleAcknowledged(messages),
@@ -136,8 +136,8 @@ export class PersistentConnection {
         this.#flush()
       })
     }
-    this.#needsDrain ||= !this.#hasRoom
-    return this.#hasRoom
+    this.#needsDrain ||= !this.#isBelowHighWaterMark
+    return this.#isBelowHighWaterMark
   }
 
   /**
@@ -149,18 +149,18 @@ export class PersistentConnection {
     this.#isClosing = true
     if (this.#hasConnected && !this.#buffer.isEmpty) await this.#buffer.flushed(systemClock, closeTimeoutMs)
     this.#connectController.abort()
-    clearTimeout(this.#holdTimer)
+    clearTimeout(this.#resumeSendingTimer)
     this.#connection?.destroy()
     this.#reportUndelivered(this.#buffer.takeAll())
   }
 
-  get #hasRoom(): boolean {
+  get #isBelowHighWaterMark(): boolean {
     return this.#buffer.bytes <= Math.min(highWaterBytes, this.#maxBufferBytes / 2)
   }
 
   #flush(): void {
     const connection = this.#connection
-    if (connection === undefined || connection.busy || this.#isHoldingSends) return
+    if (connection === undefined || connection.isWriting || this.#isSendingPaused) return
     const frames = this.#buffer.nextBatch(maxUnackedBytes, maxUnackedBytes)
     if (frames.length > 0) connection.write(frames, () => this.#flush())
   }
@@ -172,18 +172,18 @@ export class PersistentConnection {
   }
 
   #handleMissed(messages: number): void {
-    this.#accountedMessages += messages
+    this.#receivedOrMissedCount += messages
     if (messages > 0 && !this.#isClosing) this.#handlers.onMissed(messages)
   }
 
   #handleClose(): void {
     const expectedTotal = new MessageCountFile(this.#socketdir, this.#connection?.uuid ?? '').readAndDelete()
     this.#connection = undefined
-    this.#isHoldingSends = true
-    clearTimeout(this.#holdTimer)
+    this.#isSendingPaused = true
+    clearTimeout(this.#resumeSendingTimer)
     if (this.#isServerClosing) this.#buffer.rewind()
     const unacknowledged = this.#buffer.takeSent()
-    this.#handleMissed(Math.max(0, expectedTotal - this.#accountedMessages))
+    this.#handleMissed(Math.max(0, expectedTotal - this.#receivedOrMissedCount))
     if (this.#isConnectReported) this.#handlers.onDisconnect()
     this.#isConnectReported = false
     this.#reportUndelivered(unacknowledged)
@@ -192,7 +192,7 @@ export class PersistentConnection {
   }
 
   #emitDrainIfNeeded(): void {
-    if (!this.#needsDrain || !this.#hasRoom || this.#connectController.signal.aborted) return
+    if (!this.#needsDrain || !this.#isBelowHighWaterMark || this.#connectController.signal.aborted) return
     this.#needsDrain = false
     this.#handlers.onDrain()
   }
@@ -204,22 +204,22 @@ export class PersistentConnection {
 
   async #reconnect(): Promise<void> {
     const { signal } = this.#connectController
-    let reportAt = systemClock.now() + reportDownAfterMs
+    let reportAt = systemClock.now() + serverDownWarningDelayMs
     for (let delayMs = minRetryDelayMs; !signal.aborted; delayMs = Math.min(maxRetryDelayMs, 2 * delayMs)) {
       await sleep(delayMs * (0.75 + Math.random() / 4), undefined, { signal }).catch(() => undefined)
       if (signal.aborted) return
       try {
         await this.open()
-        this.#holdTimer = setTimeout(() => {
-          this.#isHoldingSends = false
+        this.#resumeSendingTimer = setTimeout(() => {
+          this.#isSendingPaused = false
           this.#flush()
-        }, reconnectHoldMs).unref()
+        }, postReconnectSendDelayMs).unref()
         return
       } catch (error) {
         log('%s', error)
         if (signal.aborted || systemClock.now() < reportAt) continue
         reportAt = Infinity
-        reportToAll({
+        reportToAllPeers({
           code: 'ERR_PEER_LOST',
           subject: `netcluster ${this.channel} ${Date.now()}`,
           cause: `an agent on channel ${this.channel} has no server, so its messages are being buffered`,

@@ -13,7 +13,7 @@ const maxResponseBytes = 1024 * 1024
 const maxPendingRequests = 64
 
 /** The server operations that control requests can use. */
-export interface ControlledServer {
+export interface ControlHandlerDeps {
   /** Returns the active configuration, with the network key redacted. */
   showConfig(): object
   /** Returns a channel's agents, or undefined if the channel doesn't exist. */
@@ -27,11 +27,11 @@ export interface ControlledServer {
  * time. If one fails, the response is `{ error, code }`.
  */
 export class ControlHandler {
-  readonly #server: ControlledServer
+  readonly #server: ControlHandlerDeps
   #pendingCount = 0
   #requestQueue: Promise<void> = Promise.resolve()
 
-  constructor(server: ControlledServer) {
+  constructor(server: ControlHandlerDeps) {
     this.#server = server
   }
 

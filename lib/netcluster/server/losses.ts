@@ -1,5 +1,5 @@
 import { TelepathineError } from '../../common/errors.js'
-import { reportToAll } from '../../common/warnings.js'
+import { reportToAllPeers } from '../../common/warnings.js'
 
 /** Reports lost messages, and returns an error for the server to emit as an `error` event. */
 export function reportLostMessages(
@@ -9,7 +9,7 @@ export function reportLostMessages(
   cause?: unknown,
 ): Error {
   const remedy = 'send less, or look for a slow agent or server'
-  reportToAll({
+  reportToAllPeers({
     code,
     subject: 'netcluster server',
     cause: message,

@@ -1,4 +1,4 @@
-import { bulkBit, type FrameChunk, maxChunkBytes, encodeChunks, moreBit } from '../../net/tcp/frame.js'
+import { bulkBit, type FrameChunk, maxChunkBytes, encodeChunks, moreChunksBit } from '../../net/tcp/frame.js'
 
 /** A destination for messages: either an agent's connection or the network. */
 export interface BatchTarget {
@@ -48,7 +48,7 @@ function splitIntoChunks(frame: Uint8Array): FrameChunk | FrameChunk[] {
   const chunks: FrameChunk[] = []
   for (let at = 0; at < frame.length; at += maxChunkBytes) {
     const part = frame.subarray(at, at + maxChunkBytes)
-    const more = at + part.length < frame.length ? moreBit : 0
+    const more = at + part.length < frame.length ? moreChunksBit : 0
     chunks.push({ header: bulkBit + more + part.length, parts: [part] })
   }
   return chunks

@@ -84,7 +84,7 @@ export class ServerNetwork implements BatchTarget {
    * Welcome messages that haven't been sent yet, for example because this peer was overloaded, keyed by the recipient's
    * peer name.
    */
-  readonly #pendingWelcomes = new Map<string, MessageCount>()
+  readonly #pendingWelcomeMessages = new Map<string, MessageCount>()
   /**
    * Batches that have been sent, but aren't released until the peer emits `drain`. This applies backpressure to the
    * agents that sent them.
@@ -149,7 +149,7 @@ export class ServerNetwork implements BatchTarget {
   }
 
   deliver(batch: MessageBatch): void {
-    this.#sendWelcomes()
+    this.#sendWelcomeMessages()
     this.#sentCount += batch.messages
     this.#schedulePublish()
     try {
@@ -204,7 +204,7 @@ export class ServerNetwork implements BatchTarget {
    */
   async waitForWelcome(): Promise<void> {
     const isAlone = this.#settings.seeds.every((seed) => normalizeAddress(seed) === this.#peer.name)
-    if (isAlone || [...this.#servers.values()].some((server) => server.hasWelcomed)) return
+    if (isAlone || [...this.#servers.values()].some((server) => server.hasSentWelcome)) return
     await raceTimeout(refSystemTimers, welcomeTimeoutMs, new Promise<void>((done) => (this.#onWelcome = done)))
   }
 
@@ -218,18 +218,18 @@ export class ServerNetwork implements BatchTarget {
     const startedLater = port.getStartTime(name) > port.getStartTime(this.#peer.name)
     this.#servers.set(name, this.#forgottenServers.get(session.id) ?? new RemoteServer(session, startedLater))
     this.#forgottenServers.delete(session.id)
-    this.#pendingWelcomes.set(name, [session.id, this.#sentCount])
-    this.#sendWelcomes()
+    this.#pendingWelcomeMessages.set(name, [session.id, this.#sentCount])
+    this.#sendWelcomeMessages()
   }
 
-  #sendWelcomes(): void {
-    for (const [name, count] of this.#pendingWelcomes) {
+  #sendWelcomeMessages(): void {
+    for (const [name, count] of this.#pendingWelcomeMessages) {
       const isSent = this.#tryToWrite(() => {
         this.#peer.set(welcomeKeyPrefix + escapeForKey(name), count)
         this.#peer.say(welcomeEvent, count[0], eventTtlMs)
       })
       if (!isSent) return
-      this.#pendingWelcomes.delete(name)
+      this.#pendingWelcomeMessages.delete(name)
     }
   }
 
@@ -237,7 +237,7 @@ export class ServerNetwork implements BatchTarget {
     const server = this.#servers.get(name)
     if (server === undefined) return
     this.#servers.delete(name)
-    this.#pendingWelcomes.delete(name)
+    this.#pendingWelcomeMessages.delete(name)
     this.#forgottenServers.set(server.session.id, server)
     dropOldest(this.#forgottenServers, maxForgottenServers)
     this.#tryToWrite(() => this.#peer.delete(welcomeKeyPrefix + escapeForKey(name)))
@@ -250,7 +250,7 @@ export class ServerNetwork implements BatchTarget {
   #publishSentCount(): void {
     clearTimeout(this.#publishTimer)
     this.#publishTimer = undefined
-    this.#sendWelcomes()
+    this.#sendWelcomeMessages()
     this.#tryToWrite(() => this.#peer.set(sentCountKey, [this.#session.id, this.#sentCount] satisfies MessageCount))
     this.#reportUnsentMessages()
   }
@@ -294,7 +294,7 @@ export class ServerNetwork implements BatchTarget {
 
   #receiveBatch(name: string, batch: Uint8Array): void {
     const server = this.#servers.get(name)
-    if (server?.areMessagesCurrent !== true || !(batch instanceof Uint8Array)) {
+    if (server?.isPastReplayedMessages !== true || !(batch instanceof Uint8Array)) {
       return log('ignored messages that %s sent before its welcome', name)
     }
     const messages: Uint8Array[] = []

@@ -16,32 +16,32 @@ export function isServerSession(value: unknown): value is ServerSession {
 /** Tracks another server's session, and counts its messages in order to detect losses. */
 export class RemoteServer {
   readonly session: ServerSession
-  #hasWelcomed = false
+  #hasSentWelcome = false
   /**
    * The number of the other server's messages that are accounted for: sent before it discovered this server, received,
    * or already reported as missed. Undefined while that is unknown.
    */
-  #accountedMessages: number | undefined
+  #knownMessageCount: number | undefined
   readonly #startedLater: boolean
 
   /** @param startedLater whether the other server started after this one */
   constructor(session: ServerSession, startedLater: boolean) {
     this.session = session
     this.#startedLater = startedLater
-    if (this.#startedLater) this.#accountedMessages = 0
+    if (this.#startedLater) this.#knownMessageCount = 0
   }
 
   /** Whether the other server has sent a welcome message, which confirms that it has discovered this server. */
-  get hasWelcomed(): boolean {
-    return this.#hasWelcomed
+  get hasSentWelcome(): boolean {
+    return this.#hasSentWelcome
   }
 
   /**
    * Whether messages arriving from the other server were sent after this server started, rather than being replays of
    * earlier ones.
    */
-  get areMessagesCurrent(): boolean {
-    return this.#startedLater || this.#hasWelcomed
+  get isPastReplayedMessages(): boolean {
+    return this.#startedLater || this.#hasSentWelcome
   }
 
   /**
@@ -49,12 +49,12 @@ export class RemoteServer {
    * undefined if that isn't included.
    */
   recordWelcome(sent: number | undefined): void {
-    this.#hasWelcomed = true
-    this.#accountedMessages ??= sent
+    this.#hasSentWelcome = true
+    this.#knownMessageCount ??= sent
   }
 
   recordReceived(messages: number): void {
-    if (this.#accountedMessages !== undefined) this.#accountedMessages += messages
+    if (this.#knownMessageCount !== undefined) this.#knownMessageCount += messages
   }
 
   /**
@@ -62,9 +62,9 @@ export class RemoteServer {
    * number that it has sent.
    */
   takeMissedCount(sent: number): number {
-    if (this.#accountedMessages === undefined || sent <= this.#accountedMessages) return 0
-    const missed = sent - this.#accountedMessages
-    this.#accountedMessages = sent
+    if (this.#knownMessageCount === undefined || sent <= this.#knownMessageCount) return 0
+    const missed = sent - this.#knownMessageCount
+    this.#knownMessageCount = sent
     return missed
   }
 }

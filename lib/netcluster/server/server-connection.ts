@@ -120,7 +120,7 @@ export class ServerConnection {
   }
 
   /** Whether the last write is still pending. */
-  get busy(): boolean {
+  get isWriting(): boolean {
     return this.#writing
   }
 

@@ -236,7 +236,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
 
   #routeFromAgent(agent: AgentConnection, messages: readonly Uint8Array[]): void {
     if (this.#settings?.channels.get(agent.channel)?.dumptoconsole) printMessages(messages)
-    const batch = new MessageBatch(messages, agent.track(messages))
+    const batch = new MessageBatch(messages, agent.trackUnacknowledged(messages))
     const route = this.#routes.get(agent.channel)
     for (const channel of route?.channels ?? []) channel.deliver(batch, agent)
     route?.network?.deliver(batch)

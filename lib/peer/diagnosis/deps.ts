@@ -25,7 +25,7 @@ export interface CheckDeps {
 }
 
 /** The TTL for problems that are checked every second. Such a problem clears once it hasn't been seen for this long. */
-export const conditionTtlMs = 3_000
+export const ongoingProblemTtlMs = 3_000
 
 /** Formats a list, showing only its first few items: `a, b, c and 2 more`. */
 export function formatShortList(items: readonly string[], count = 3): string {

@@ -9,7 +9,7 @@ import { LagCheck } from './lag.js'
 import { LimitCheck } from './limits.js'
 import { MissedEventCheck } from './missed-events.js'
 import type { CheckDeps } from './deps.js'
-import { PathCheck } from './paths.js'
+import { ConnectivityCheck } from './paths.js'
 import { RejectionCheck } from './rejections.js'
 import { problemsAdvertisementKey, problemsAdvertisementName, decodeProblems, encodeProblems } from './reports.js'
 import { SeedCheck } from './seeds.js'
@@ -26,7 +26,7 @@ export interface DiagnosisDeps extends CheckDeps {
 
 interface Checks {
   readonly seeds: SeedCheck
-  readonly paths: PathCheck
+  readonly paths: ConnectivityCheck
   readonly replication: StalledReplicationCheck
   readonly lag: LagCheck
   readonly rejections: RejectionCheck
@@ -41,7 +41,7 @@ const checkIntervalMs = 1_000
  */
 const stallThresholdMs = 2_500
 /** The time allowed after a stall for reading the datagrams that queued up in the socket. */
-const backlogReadMs = 2_000
+const staleDatagramGraceMs = 2_000
 
 /** Checks for problems while a peer is running, and exchanges the results with the other peers. */
 export class Diagnosis {
@@ -49,7 +49,7 @@ export class Diagnosis {
   /** The problems of other peers. Only peers with problems have an entry. */
   readonly #remoteProblems = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
-  #isAdvertised = false
+  #hasAdvertisedProblems = false
   /** The `subject` of each warning that has been printed, so that none is printed twice. */
   readonly #printedWarnings = new Set<string>()
   /** The diagnostic checks, or undefined while the peer isn't running. */
@@ -79,16 +79,16 @@ export class Diagnosis {
   isCausedByStall(cause: RejectionCause): boolean {
     if (cause !== 'security:clock') return false
     const now = this.#deps.clock.now()
-    return this.#inactiveMs(now) >= stallThresholdMs || now < this.#resumedAt + backlogReadMs
+    return this.#inactiveMs(now) >= stallThresholdMs || now < this.#resumedAt + staleDatagramGraceMs
   }
 
   started(): void {
     const deps = this.#deps
     deps.problems.isEnabled = true
-    const lacksDescriptors = (peer: string): boolean => this.#lacksDescriptors(peer)
+    const lacksDescriptors = (peer: string): boolean => this.#hasDescriptorShortage(peer)
     this.#checks = {
       seeds: new SeedCheck(deps),
-      paths: new PathCheck(deps, () => this.#peersUnableToReachUs(), lacksDescriptors),
+      paths: new ConnectivityCheck(deps, () => this.#peersUnableToReachUs(), lacksDescriptors),
       replication: new StalledReplicationCheck(deps, lacksDescriptors),
       lag: new LagCheck(deps),
       rejections: new RejectionCheck(deps),
@@ -132,12 +132,12 @@ export class Diagnosis {
   /** Called when this peer or a remote peer has rejected a message or connection. */
   rejected(address: string, reason: string, cause: RejectionCause): void {
     this.#checks?.seeds.onRejected(address, reason)
-    if ((cause === 'blocked' || cause === 'security:closed') && this.#lacksDescriptors(address)) return
+    if ((cause === 'blocked' || cause === 'security:closed') && this.#hasDescriptorShortage(address)) return
     this.#checks?.rejections.add(address, reason, cause)
   }
 
   /** Whether connections to a peer fail because either side has run out of file descriptors. */
-  #lacksDescriptors(peer: string): boolean {
+  #hasDescriptorShortage(peer: string): boolean {
     return findDescriptorShortage([...this.#deps.problems.active, ...this.problemsOf(peer)]) !== undefined
   }
 
@@ -148,11 +148,12 @@ export class Diagnosis {
     if (revision === this.#publishedRevision) return
     const value = encodeProblems(deps.problems.active)
     try {
-      if ((value !== undefined || this.#isAdvertised) && !deps.advertise(problemsAdvertisementName, value)) return
-      this.#isAdvertised = value !== undefined
+      if ((value !== undefined || this.#hasAdvertisedProblems) && !deps.advertise(problemsAdvertisementName, value))
+        return
+      this.#hasAdvertisedProblems = value !== undefined
     } catch {
       // The list doesn't fit in a small `maxValueBytes`. Withdraw the previous list, which is now outdated.
-      this.#isAdvertised &&= !deps.advertise(problemsAdvertisementName, undefined)
+      this.#hasAdvertisedProblems &&= !deps.advertise(problemsAdvertisementName, undefined)
     }
     this.#publishedRevision = revision
   }
@@ -193,7 +194,7 @@ export class Diagnosis {
     } else {
       checkDescriptors(this.#deps)
       checks?.seeds.check(checkIntervalMs)
-      this.#warnWithoutLogger()
+      this.#warnIfNoLogger()
       checks?.paths.check(checkIntervalMs)
       checks?.replication.check(checkIntervalMs)
       checks?.lag.check(now)
@@ -208,7 +209,7 @@ export class Diagnosis {
    * If there is no logger, prints a process warning that explains why the peer can't connect. It isn't recorded as a
    * problem, because metrics and the dashboard already show the cause as one.
    */
-  #warnWithoutLogger(): void {
+  #warnIfNoLogger(): void {
     if (!this.#deps.isReal || this.#deps.problems.hasLogger) return
     const shortage = findDescriptorShortage(this.#deps.problems.active)
     const warning = shortage ? ({ ...shortage, code: 'ERR_OVERLOAD' } as const) : this.#checks?.seeds.warning()

@@ -1,4 +1,4 @@
-import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
+import { type CheckDeps, ongoingProblemTtlMs, formatShortList } from './deps.js'
 
 /** How long lag must last before it is reported. Bursts and short outages clear up sooner. */
 const reportAfterMs = 5_000
@@ -31,6 +31,6 @@ export class LagCheck {
 
   #report(subject: string, cause: string): void {
     const remedy = "if this persists, write less, or check the lagging peer's bandwidth and event loop"
-    this.#deps.problems.report({ kind: 'lag', subject, cause, remedy }, conditionTtlMs)
+    this.#deps.problems.report({ kind: 'lag', subject, cause, remedy }, ongoingProblemTtlMs)
   }
 }

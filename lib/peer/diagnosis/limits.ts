@@ -1,23 +1,23 @@
-import { backlogAdvice } from '../../gossip/backpressure.js'
+import { overloadErrorHint } from '../../gossip/backpressure.js'
 import type { CheckDeps } from './deps.js'
 
 /** This check runs less often than the others, because its cost grows with the number of peers. */
 const checkIntervalMs = 5_000
 /** A limit is reported as near when usage reaches `nearRatio`, and as reached at `reachedRatio`. */
-const nearRatio = 0.8
-const reachedRatio = 0.98
+const nearLimitRatio = 0.8
+const limitReachedRatio = 0.98
 
 /** Detects when a peer approaches or reaches one of its limits. */
 export class LimitCheck {
   readonly #deps: CheckDeps
   /** The options whose limits have been reported as near. */
-  readonly #nearLimit = new Set<string>()
+  readonly #optionsNearLimit = new Set<string>()
   #nextCheckAt = 0
-  #rejectedWrites: number
+  #lastRejectedWriteCount: number
 
   constructor(deps: CheckDeps) {
     this.#deps = deps
-    this.#rejectedWrites = deps.view.stats.refused
+    this.#lastRejectedWriteCount = deps.view.stats.refused
   }
 
   check(now: number): void {
@@ -36,25 +36,25 @@ export class LimitCheck {
     )
     this.#checkLimit('maxSharedBytes', shared.valueBytes, shared.limitBytes, 'delete entries, or raise it on all peers')
     this.#checkLimit('maxPeers', members.alive + members.suspect - 1, config.maxPeers, 'raise it on all peers')
-    if (refused === this.#rejectedWrites) return
-    this.#rejectedWrites = refused
+    if (refused === this.#lastRejectedWriteCount) return
+    this.#lastRejectedWriteCount = refused
     problems.report({
       kind: 'limit',
       subject: 'backlog',
       cause: 'a limit is reached: writes failed with ERR_OVERLOAD, because the send backlog is full',
-      remedy: backlogAdvice,
+      remedy: overloadErrorHint,
     })
   }
 
   #checkLimit(option: string, used: number, limit: number, remedy: string): void {
-    if (used < nearRatio * limit) return void this.#nearLimit.delete(option)
-    const state = used < reachedRatio * limit ? 'near' : 'reached'
+    if (used < nearLimitRatio * limit) return void this.#optionsNearLimit.delete(option)
+    const state = used < limitReachedRatio * limit ? 'near' : 'reached'
     const cause = `the limit ${option} is ${state}: ${used} of ${limit}`
     const { problems } = this.#deps
     // Problems are deduplicated by `subject`, so a limit that was reported as near needs a second subject to be logged
     // again as reached. Both problems stay active.
-    const subject = state === 'reached' && this.#nearLimit.has(option) ? `${option} reached` : option
-    if (state === 'near') this.#nearLimit.add(option)
+    const subject = state === 'reached' && this.#optionsNearLimit.has(option) ? `${option} reached` : option
+    if (state === 'near') this.#optionsNearLimit.add(option)
     for (const each of new Set([option, subject])) {
       problems.report({ kind: 'limit', subject: each, cause, remedy }, 1.5 * checkIntervalMs)
     }

@@ -1,13 +1,13 @@
 import { isLoopback, parseAddress } from '../../net/address/address.js'
-import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
+import { type CheckDeps, ongoingProblemTtlMs, formatShortList } from './deps.js'
 
 /**
  * UDP is reported as blocked after this many heartbeat intervals without a UDP response from an observer.
  * `heartbeatsIfUDPSilent` applies if no datagrams arrive at all. Otherwise the higher `heartbeatsIfUDPActive` applies,
  * because a failed UDP path is only retried on every tenth heartbeat.
  */
-const heartbeatsIfUDPSilent = 30
-const heartbeatsIfUDPActive = 150
+const silentUDPHeartbeatLimit = 30
+const activeUDPHeartbeatLimit = 150
 /**
  * The minimum delay before blocked UDP is reported. It leaves time for test connections to reveal a wrong address
  * instead.
@@ -17,13 +17,13 @@ const minReportDelayMs = 15_000
  * A peer is reported as unreachable after this many failed dials, `retryDelayMs` apart. By then, a crashed peer has
  * been declared dead.
  */
-const minFailures = 2
+const minProbeFailures = 2
 const retryDelayMs = 4_000
 /**
  * If UDP is disabled, a peer's address is tested with a connection attempt once that peer has been an observer for this
  * long.
  */
-const observerDialAfterMs = 10_000
+const observerProbeDelayMs = 10_000
 const maxProbes = 8
 
 /** Tracks the test connections to a live peer whose address may be wrong. */
@@ -39,15 +39,15 @@ interface AddressProbe {
  *
  * A peer can't see that its own address is wrong. It finds out from the problems that other peers publish.
  */
-export class PathCheck {
+export class ConnectivityCheck {
   readonly #deps: CheckDeps
   readonly #peersUnableToReachUs: () => readonly string[]
-  readonly #lacksDescriptors: (peer: string) => boolean
+  readonly #hasDescriptorShortage: (peer: string) => boolean
   readonly #probes = new Map<string, AddressProbe>()
   /**
    * How long each observer has failed to respond to datagrams or, if UDP is disabled, how long it has been an observer.
    */
-  #noUDPResponseMs = new Map<string, number>()
+  #udpSilenceMsByObserver = new Map<string, number>()
   #datagramsIn = 0
   #udpSilentMs = 0
 
@@ -59,7 +59,7 @@ export class PathCheck {
   ) {
     this.#deps = deps
     this.#peersUnableToReachUs = peersUnableToReachUs
-    this.#lacksDescriptors = lacksDescriptors
+    this.#hasDescriptorShortage = lacksDescriptors
   }
 
   /** Starts testing a peer's address, if that peer is alive. */
@@ -72,9 +72,12 @@ export class PathCheck {
   check(elapsedMs: number): void {
     const { view, transport } = this.#deps
     const { udp } = view.config
-    const before = this.#noUDPResponseMs
-    this.#noUDPResponseMs = new Map(view.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + elapsedMs]))
-    for (const [peer, ms] of this.#noUDPResponseMs) if (ms === (udp ? elapsedMs : observerDialAfterMs)) this.probe(peer)
+    const before = this.#udpSilenceMsByObserver
+    this.#udpSilenceMsByObserver = new Map(
+      view.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + elapsedMs]),
+    )
+    for (const [peer, ms] of this.#udpSilenceMsByObserver)
+      if (ms === (udp ? elapsedMs : observerProbeDelayMs)) this.probe(peer)
     const { datagramsIn } = transport.traffic
     this.#udpSilentMs = datagramsIn === this.#datagramsIn ? this.#udpSilentMs + elapsedMs : 0
     this.#datagramsIn = datagramsIn
@@ -85,8 +88,8 @@ export class PathCheck {
   #checkAddress(peer: string, probe: AddressProbe): void {
     const { view, transport, clock, problems } = this.#deps
     if (!this.#isAlive(peer)) return void this.#probes.delete(peer)
-    if (this.#lacksDescriptors(peer)) probe.failures = 0
-    if (probe.failures >= minFailures) {
+    if (this.#hasDescriptorShortage(peer)) probe.failures = 0
+    if (probe.failures >= minProbeFailures) {
       problems.report(
         {
           kind: 'address',
@@ -94,7 +97,7 @@ export class PathCheck {
           cause: `the peer ${peer} is alive, but this peer cannot connect to that address`,
           remedy: 'correct its address option, open its port for TCP and UDP, or set addressMap on this peer',
         },
-        conditionTtlMs,
+        ongoingProblemTtlMs,
       )
     }
     if (clock.now() < probe.dueAt) return
@@ -106,7 +109,10 @@ export class PathCheck {
     }
     // Don't dial the loopback address of a peer on another machine, because this peer might connect to itself.
     const isElsewhere =
-      view.config.udp && this.#noUDPResponseMs.has(peer) && hasLoopbackAddress(peer) && !hasLoopbackAddress(view.name)
+      view.config.udp &&
+      this.#udpSilenceMsByObserver.has(peer) &&
+      hasLoopbackAddress(peer) &&
+      !hasLoopbackAddress(view.name)
     if (isElsewhere) onDialResult(false)
     else transport.reaches?.(peer).then(onDialResult, () => onDialResult(false))
   }
@@ -129,7 +135,7 @@ export class PathCheck {
           : 'set the address option to one that the other peers can reach, check bind, and open the port for TCP ' +
             'and UDP',
       },
-      conditionTtlMs,
+      ongoingProblemTtlMs,
     )
     return true
   }
@@ -138,17 +144,17 @@ export class PathCheck {
     const { view, transport, clock, problems } = this.#deps
     const { heartbeatIntervalMs } = view.config
     const reportDelayMs = (beats: number): number => Math.max(minReportDelayMs, beats * heartbeatIntervalMs)
-    const isSilent = this.#udpSilentMs >= reportDelayMs(heartbeatsIfUDPSilent)
+    const isSilent = this.#udpSilentMs >= reportDelayMs(silentUDPHeartbeatLimit)
     // Keep the lower threshold while the problem is active, so that a single incoming datagram doesn't clear it.
     const thresholdMs = reportDelayMs(
-      isSilent || problems.counts.udp > 0 ? heartbeatsIfUDPSilent : heartbeatsIfUDPActive,
+      isSilent || problems.counts.udp > 0 ? silentUDPHeartbeatLimit : activeUDPHeartbeatLimit,
     )
     // Blame UDP only if the peer responds over TCP, because a paused process doesn't respond over either.
     const hasTCP = (peer: string): boolean =>
       !this.#probes.has(peer) &&
       view.peer(peer, clock.now())?.muteMs === 0 &&
       transport.progressOf?.(peer) !== 'failing'
-    const mute = [...this.#noUDPResponseMs].filter(([peer, ms]) => ms >= thresholdMs && hasTCP(peer))
+    const mute = [...this.#udpSilenceMsByObserver].filter(([peer, ms]) => ms >= thresholdMs && hasTCP(peer))
     // With a wrong clock, datagrams do arrive but are rejected, so UDP isn't to blame.
     if (mute.length === 0 || problems.counts.clock > 0) return
     problems.report(
@@ -160,7 +166,7 @@ export class PathCheck {
           'while TCP works',
         remedy: "open the peers' ports for UDP in both directions, or set udp: false on all peers",
       },
-      conditionTtlMs,
+      ongoingProblemTtlMs,
     )
   }
 

@@ -1,7 +1,7 @@
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { Finding, ProblemKind } from '../health/problems.js'
-import { blockedRemedy } from '../health/seed-rejections.js'
+import { blockedPortRemedy } from '../health/seed-rejections.js'
 import type { CheckDeps } from './deps.js'
 
 /** A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two. */
@@ -60,7 +60,7 @@ export class RejectionCheck {
           'give all peers the same cluster option, or correct the seeds',
         )
       case 'blocked':
-        return found('tcp', 'cannot be reached over TCP', blockedRemedy)
+        return found('tcp', 'cannot be reached over TCP', blockedPortRemedy)
       case 'size:entries':
         return limit('give all peers the same limits')
       case 'limit:peers':

@@ -1,4 +1,4 @@
-import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
+import { type CheckDeps, ongoingProblemTtlMs, formatShortList } from './deps.js'
 
 /**
  * How long a transfer must be stalled before it is reported. Anti-entropy and reconnecting can normally take a few
@@ -26,12 +26,12 @@ interface PendingTransfer {
  */
 export class StalledReplicationCheck {
   readonly #deps: CheckDeps
-  readonly #lacksDescriptors: (peer: string) => boolean
+  readonly #hasDescriptorShortage: (peer: string) => boolean
   readonly #transfers = new Map<string, PendingTransfer>()
 
   constructor(deps: CheckDeps, lacksDescriptors: (peer: string) => boolean) {
     this.#deps = deps
-    this.#lacksDescriptors = lacksDescriptors
+    this.#hasDescriptorShortage = lacksDescriptors
   }
 
   check(elapsedMs: number): void {
@@ -90,11 +90,11 @@ export class StalledReplicationCheck {
         cause:
           `heartbeats from ${formatShortList(peers)} arrive, ` +
           'but state and other large messages do not get through',
-        remedy: peers.every(this.#lacksDescriptors)
+        remedy: peers.every(this.#hasDescriptorShortage)
           ? 'raise the file descriptor limit of the peer that reports EMFILE'
           : 'check that firewalls allow TCP in both directions, and that the MTU fits the path, as in a tunnel',
       },
-      conditionTtlMs,
+      ongoingProblemTtlMs,
     )
   }
 }

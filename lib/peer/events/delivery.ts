@@ -174,7 +174,7 @@ export class Delivery {
       case 'incomplete':
         return this.#reportOversizedEntries(notice)
       case 'omitted':
-        return this.beliefs.onValueOmitted(key, notice.head)
+        return this.beliefs.onOversizedValue(key, notice.head)
       case 'reunited':
         return this.beliefs.onPeerReturned(notice.peer, notice.apartMs)
       default:

@@ -180,8 +180,8 @@ export class Emitter extends Base {
   #warnIfLeaking(branch: ListenerBranch): void {
     const count = branch.listeners.length
     const limit = this.getMaxListeners()
-    if (branch.hasWarned || !(limit > 0 && count > limit)) return
-    branch.hasWarned = true
+    if (branch.hasWarnedOfLeak || !(limit > 0 && count > limit)) return
+    branch.hasWarnedOfLeak = true
     const cause = `${branch.path.map(String).join(':')} has ${count} listeners, which may be a memory leak`
     const warning = new Error(`${redact(cause)}: remove some, or raise the limit with setMaxListeners()`)
     process.emitWarning(Object.assign(warning, { name: 'MaxListenersExceededWarning', emitter: this, count }))

@@ -19,7 +19,7 @@ type WildcardMode = 'stored' | 'given' | 'both'
 export class ListenerBranch {
   readonly listeners: ListenerFn[] = []
   /** Whether the emitter has already warned that this name has too many listeners. */
-  hasWarned = false
+  hasWarnedOfLeak = false
   readonly #parent: ListenerBranch | undefined
   readonly #segment: event
   #children: Map<event, ListenerBranch> | undefined

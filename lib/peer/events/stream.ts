@@ -111,7 +111,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
 }
 
 /** The open streams of a peer, which end when it stops. */
-export class Streams {
+export class EventStreams {
   readonly #open = new Set<Pick<Stream<unknown>, 'end' | 'isAwaited'>>()
   readonly #warnIfNeverStarted: (method: string, isWaiting: () => boolean) => void
 

@@ -73,7 +73,8 @@ export class Topics<Handler> {
     if (branch === undefined || branch.visitedAtStep === this.#lookupStep) return
     branch.visitedAtStep = this.#lookupStep
     const any = branch.children?.get('**')
-    const isOnlyPath = any !== undefined && !branch.isGlobstar && branch.children?.size === 1 && !branch.isSubscribed
+    const isOnlyPath =
+      any !== undefined && !branch.isGlobstar && branch.children?.size === 1 && !branch.hasSubscriptions
     if (!isOnlyPath) branches.push(branch)
     this.#visit(any, branches)
   }
@@ -108,7 +109,7 @@ class Branch<Handler> {
     this.#segment = segment
   }
 
-  get isSubscribed(): boolean {
+  get hasSubscriptions(): boolean {
     return this.#subscriptionSet !== undefined
   }
 
@@ -137,7 +138,7 @@ class Branch<Handler> {
 
   /** Removes a branch and its ancestors if they no longer lead to any subscription. */
   static #prune<Handler>(leaf: Branch<Handler>): void {
-    for (let branch = leaf; branch.#parent && !branch.children && !branch.isSubscribed; branch = branch.#parent) {
+    for (let branch = leaf; branch.#parent && !branch.children && !branch.hasSubscriptions; branch = branch.#parent) {
       branch.#parent.children?.delete(branch.#segment)
       if (branch.#parent.children?.size === 0) branch.#parent.children = undefined
     }

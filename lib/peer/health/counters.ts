@@ -92,7 +92,7 @@ export class Counters {
   }
 
   /** The number of messages, sections and entries that were skipped because their kind is from a newer release. */
-  get unknown(): number {
+  get unknownKindCount(): number {
     return this.view.stats.unknown + this.unknownFrames
   }
 

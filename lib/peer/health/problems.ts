@@ -69,9 +69,9 @@ export class Problems implements ReportSink {
   /** Incremented whenever a problem starts or clears. */
   revision = 0
   /** How many problems of each kind have occurred in total, including those that have cleared. */
-  readonly startedCounts = zeroCounts()
+  readonly totalCounts = zeroCounts()
   /** Totals of lost items, keyed by item type and error code. The map is bounded because both come from fixed sets. */
-  readonly losses = new Map<string, { readonly what: string; readonly code: string; recordReport: number }>()
+  readonly losses = new Map<string, { readonly what: string; readonly code: string; count: number }>()
   /** How many warnings were reported, by code. */
   readonly warnings = new Map<string, number>()
   readonly #clock: Clock
@@ -108,8 +108,8 @@ export class Problems implements ReportSink {
   recordReport({ code, subject, cause, remedy = 'correct the call', lossKind, count = 1, error }: Report): void {
     if (lossKind === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
     else {
-      const sum = this.losses.get(`${lossKind} ${code}`) ?? { what: lossKind, code, recordReport: 0 }
-      sum.recordReport += count
+      const sum = this.losses.get(`${lossKind} ${code}`) ?? { what: lossKind, code, count: 0 }
+      sum.count += count
       this.losses.set(`${lossKind} ${code}`, sum)
     }
     const kind = lossKind === undefined ? 'warning' : lossKind === 'pushes' ? 'push' : 'loss'
@@ -151,7 +151,7 @@ export class Problems implements ReportSink {
     const problem = { kind, subject: toSafeLine(subject), cause: toSafeLine(cause), remedy: toSafeLine(remedy), since }
     this.#active.set(key, { problem, startedAt: now, endsAt: now + ttlMs })
     this.#counts[kind]++
-    this.startedCounts[kind]++
+    this.totalCounts[kind]++
     this.revision++
     return true
   }

@@ -22,7 +22,7 @@ export class Rejections {
   readonly #now: () => number
   readonly #report: (rejection: Rejection) => void
   /** Hosts and reasons reported in this interval. */
-  #reported = new Set<string>()
+  #reportedInInterval = new Set<string>()
   #intervalEndsAt = -Infinity
   #unreportedCount = 0
 
@@ -39,11 +39,11 @@ export class Rejections {
     const now = this.#now()
     if (now >= this.#intervalEndsAt) {
       this.#intervalEndsAt = now + intervalMs
-      this.#reported.clear()
+      this.#reportedInInterval.clear()
     }
     const key = `${address.replace(/:\d+$/, '')} ${reason}`
-    if (this.#reported.size >= maxReportsPerInterval || this.#reported.has(key)) return
-    this.#reported.add(key)
+    if (this.#reportedInInterval.size >= maxReportsPerInterval || this.#reportedInInterval.has(key)) return
+    this.#reportedInInterval.add(key)
     const count = this.#unreportedCount
     this.#unreportedCount = 0
     this.#report({ address, reason, count })

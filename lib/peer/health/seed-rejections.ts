@@ -7,7 +7,7 @@ import { ipFamily, parseAddress } from '../../net/address/address.js'
  * Once a peer has run this long without being rejected, a single rejecting seed no longer makes it unready. Before
  * that, a DNS cache may be hiding its seeds.
  */
-const establishedAfterMs = 30_000
+const rejectionFreePeriodMs = 30_000
 /** A rejection expires if it doesn't recur within this time. Seeds are retried more often than this. */
 const rejectionTtlMs = 30_000
 
@@ -15,13 +15,13 @@ const remedy = 'check the cluster, network and tls options, and the releases on 
 /**
  * The remedy mentions EMFILE because a process that has run out of file descriptors looks like one behind a firewall.
  */
-export const blockedRemedy = 'open its port for TCP and UDP in both directions, or look for EMFILE in its log'
+export const blockedPortRemedy = 'open its port for TCP and UDP in both directions, or look for EMFILE in its log'
 /** The remedy for each kind of seed rejection. Kinds that aren't listed are ignored. */
 const remedies: Partial<Record<RejectionKind, string>> = {
   cluster: remedy,
   security: remedy,
   protocol: remedy,
-  blocked: blockedRemedy,
+  blocked: blockedPortRemedy,
 }
 
 type SeedStateView = Pick<
@@ -63,12 +63,12 @@ export class SeedRejections {
    * rejection expires.
    */
   #rejectionFreeSince = 0
-  #isEstablished = false
+  #hadRejectionFreePeriod = false
   /**
    * Whether `#isAccepted` was true at the time of any rejection. It is stored because the other members may have been
    * forgotten since.
    */
-  #wasAccepted = false
+  #wasClusterMember = false
 
   constructor(view: SeedStateView, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
     this.#view = view
@@ -79,7 +79,7 @@ export class SeedRejections {
   /** Clears all rejections when the peer starts. */
   start(): void {
     this.#rejections.clear()
-    this.#isEstablished = this.#wasAccepted = false
+    this.#hadRejectionFreePeriod = this.#wasClusterMember = false
     this.#rejectionFreeSince = this.#clock.now()
   }
 
@@ -91,8 +91,9 @@ export class SeedRejections {
     if (!this.#seeds().includes(address) && this.#view.seedAddresses?.includes(address) !== true) return
     const now = this.#clock.now()
     // Count only the time since the seeds were resolved, because no seed can reject this peer during a DNS outage.
-    this.#isEstablished ||= now - Math.max(this.#rejectionFreeSince, this.#view.seedsListedAt) >= establishedAfterMs
-    this.#wasAccepted ||= this.#isAccepted
+    this.#hadRejectionFreePeriod ||=
+      now - Math.max(this.#rejectionFreeSince, this.#view.seedsListedAt) >= rejectionFreePeriodMs
+    this.#wasClusterMember ||= this.#isClusterMember
     this.#rejectionFreeSince = now + rejectionTtlMs
     const previous = this.#rejections.get(address)
     const since = previous?.rejection.since ?? now
@@ -115,20 +116,21 @@ export class SeedRejections {
     if (first === undefined) return undefined
     // A founder that has always been alone can't be sure that its configuration is right, so two seeds that reject it
     // make it unready.
-    const isAccepted = this.#wasAccepted || this.#isAccepted
-    if (isAccepted ? !this.#isExpelled : this.#isEstablished && !hasOverlap(distinct)) return undefined
+    const isAccepted = this.#wasClusterMember || this.#isClusterMember
+    if (isAccepted ? !this.#isRejectedByFormerPeers : this.#hadRejectionFreePeriod && !hasOverlap(distinct))
+      return undefined
     const { address, reason } = first.rejection
     const who = distinct.length === 1 ? `the seed ${address} rejects` : `${distinct.length} seeds reject`
     return `${who} this peer (${reason}); ${remedies[first.kind]}`
   }
 
   /** Whether this peer has synced with a running cluster, or has founded a cluster that another peer has joined. */
-  get #isAccepted(): boolean {
+  get #isClusterMember(): boolean {
     return this.#view.isComplete && (!this.#view.isFounder || this.#view.peers('all').length > 0)
   }
 
   /** Whether this peer is alone and two former members reject it, as after a key rotation that it missed. */
-  get #isExpelled(): boolean {
+  get #isRejectedByFormerPeers(): boolean {
     const members = new Set([...this.#rejections.values()].flatMap(({ formerMember }) => formerMember ?? []))
     return members.size > 1 && this.#view.peers('live').length === 0
   }

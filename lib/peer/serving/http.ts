@@ -11,7 +11,7 @@ export interface HTTPSettings {
   /** The accepted hostnames in canonical form, including the peer's `address`. */
   readonly hosts: readonly string[]
   /** Only the hostnames from the `hosts` option. */
-  readonly pages: readonly string[]
+  readonly proxyHosts: readonly string[]
   readonly maxBodyBytes: number
   readonly legacy: boolean
   readonly processMetrics: boolean

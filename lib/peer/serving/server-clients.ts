@@ -9,7 +9,7 @@ const detectionTimeoutMs = 250
 const maxTimerDelayMs = 2 ** 31 - 1
 
 /** Before Node.js 21, a `maxConnections` of 0 means no limit. */
-const isZeroMaxUnlimited = Number.parseInt(process.versions.node) < 21
+const zeroMeansUnlimited = Number.parseInt(process.versions.node) < 21
 
 /**
  * Tracks the connections of a user's server on a shared port. The server doesn't see a connection until its first bytes
@@ -137,7 +137,7 @@ export class ServerClients {
 
   #isFull(): boolean {
     const max = (this.#server.maxConnections as number | null | undefined) ?? Infinity
-    return this.#clientSockets.size >= max && !(isZeroMaxUnlimited && !max)
+    return this.#clientSockets.size >= max && !(zeroMeansUnlimited && !max)
   }
 
   #isBlocked(socket: Socket): boolean {

@@ -8,13 +8,13 @@ import type { PeerPort } from '../port.js'
 export function reportAbortedWork(port: PeerPort, lossKind: LossKind, name: string, count: number): void {
   if (count === 0) return
   const cause = `shutdown abandoned running ${lossKind} of ${JSON.stringify(name)}`
-  const isHandled = !port.shutdown.isFinishing
-  const remedy = shutdownRemedy(port)
+  const isHandled = !port.shutdown.isStoppingLayers
+  const remedy = getGraceRemedy(port)
   port.reporter.report({ code: 'ERR_STOPPED', subject: name, cause, remedy, lossKind, count, isHandled })
 }
 
-export function shutdownRemedy({ shutdown }: PeerPort): string {
-  return shutdown.isFinishing
+export function getGraceRemedy({ shutdown }: PeerPort): string {
+  return shutdown.isStoppingLayers
     ? 'pass a longer grace to stop()'
     : 'call peer.stop({ grace }) with a long enough grace period'
 }

@@ -59,7 +59,7 @@ const untrackedCallsGraceMs = 1_000
  * A stopping layer stops accepting remote work this long before an explicit deadline, so that accepted work has time to
  * finish.
  */
-export const admissionCutoffMs = 1_000
+export const remoteWorkCutoffMs = 1_000
 
 /** An in-progress shutdown of a single layer or service. */
 export interface PendingShutdown {
@@ -79,7 +79,7 @@ export class ShutdownRegistry {
   readonly #layers = new Set<ShutdownHooks>()
   readonly #layerShutdowns = new Map<PendingShutdown, Promise<void>>()
   #phase: ShutdownPhase = 'none'
-  #outsideWorkSeenAt = 0
+  #lastNonHandlerWorkAt = 0
   /** Aborted to wake the polling loops when `start()` interrupts a shutdown, so that their timers don't outlive it. */
   #pollAbort = new AbortController()
 
@@ -93,7 +93,7 @@ export class ShutdownRegistry {
   }
 
   /** Whether a shutdown with `grace` is stopping the layers. This starts once `drainMS` has elapsed. */
-  get isFinishing(): boolean {
+  get isStoppingLayers(): boolean {
     return this.#phase === 'finish' || this.#phase === 'leave'
   }
 
@@ -103,8 +103,8 @@ export class ShutdownRegistry {
    */
   get rejectsUntrackedCalls(): boolean {
     return (
-      this.isFinishing &&
-      this.#clock.now() - this.#outsideWorkSeenAt > untrackedCallsGraceMs &&
+      this.isStoppingLayers &&
+      this.#clock.now() - this.#lastNonHandlerWorkAt > untrackedCallsGraceMs &&
       !this.#hasWorkOutsideHandlers()
     )
   }
@@ -112,7 +112,7 @@ export class ShutdownRegistry {
   /** Registers a layer's hooks. Returns a function that removes them. */
   add(hooks: ShutdownHooks): () => void {
     this.#layers.add(hooks)
-    if (this.isFinishing) queueMicrotask(() => this.#layers.has(hooks) && hooks.stopAcceptingWork?.())
+    if (this.isStoppingLayers) queueMicrotask(() => this.#layers.has(hooks) && hooks.stopAcceptingWork?.())
     return () => void this.#layers.delete(hooks)
   }
 
@@ -132,7 +132,7 @@ export class ShutdownRegistry {
   /** Resolves when all tracked layer shutdowns have finished, or no time is left. */
   async awaitLayerShutdowns(leftMs: () => number): Promise<void> {
     while (this.#layerShutdowns.size > 0 && leftMs() > 0) {
-      if (leftMs() <= admissionCutoffMs) for (const stop of this.#layerShutdowns.keys()) stop.rejectAllRemoteWork?.()
+      if (leftMs() <= remoteWorkCutoffMs) for (const stop of this.#layerShutdowns.keys()) stop.rejectAllRemoteWork?.()
       await sleep(this.#clock, pollIntervalMs, this.#pollAbort.signal)
     }
   }
@@ -153,7 +153,7 @@ export class ShutdownRegistry {
   /** Stops accepting new work, and waits until existing work has finished or `isOver` returns true. */
   finishWork(isOver: () => boolean): Promise<unknown>[] | undefined {
     this.#phase = 'finish'
-    this.#outsideWorkSeenAt = this.#clock.now()
+    this.#lastNonHandlerWorkAt = this.#clock.now()
     for (const layer of this.#layers) layer.stopAcceptingWork?.()
     return isOver() ? undefined : [this.#waitUntilIdle(isOver)]
   }
@@ -188,7 +188,7 @@ export class ShutdownRegistry {
    * doesn't cancel it.
    */
   reset(): void {
-    if (this.isFinishing) this.#phase = 'none'
+    if (this.isStoppingLayers) this.#phase = 'none'
     this.#pollAbort.abort()
     this.#pollAbort = new AbortController()
   }
@@ -197,7 +197,7 @@ export class ShutdownRegistry {
     for (;;) {
       await sleep(this.#clock, pollIntervalMs, this.#pollAbort.signal)
       if (isOver()) return
-      if (this.#hasWorkOutsideHandlers()) this.#outsideWorkSeenAt = this.#clock.now()
+      if (this.#hasWorkOutsideHandlers()) this.#lastNonHandlerWorkAt = this.#clock.now()
       else if (!this.#isBusy()) {
         for (const layer of this.#layers) layer.onAllIdle?.()
         if (!this.#isBusy()) return

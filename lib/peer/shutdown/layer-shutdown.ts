@@ -2,7 +2,7 @@ import { outsideRequest } from '../../common/async/context.js'
 import { TimeLimit } from '../../common/async/time-limit.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { awaited, type Clock } from '../../common/time/clock.js'
-import { pollUntilIdle, admissionCutoffMs, type PendingShutdown, type ShutdownRegistry } from './hooks.js'
+import { pollUntilIdle, remoteWorkCutoffMs, type PendingShutdown, type ShutdownRegistry } from './hooks.js'
 
 /** Hooks that run when the application stops a single layer, rather than the whole peer. */
 export interface LayerShutdownHooks {
@@ -114,7 +114,7 @@ export class LayerShutdown implements PendingShutdown {
     const hooks = this.#hooks
     const isWaitOver = (): boolean =>
       this.#explicitGrace.isOver || !(this.#registry.isInGracePeriod || hooks.isAwaitedByLowerLayer?.() === true)
-    const cancelRejecting = this.#explicitGrace.onEnd(() => this.rejectAllRemoteWork(), -admissionCutoffMs)
+    const cancelRejecting = this.#explicitGrace.onEnd(() => this.rejectAllRemoteWork(), -remoteWorkCutoffMs)
     if (!isWaitOver() && hooks.hasWork()) {
       hooks.stopAcceptingRemoteWork?.()
       await awaited(

@@ -11,7 +11,7 @@ const maxListedPeers = 5
  * The part of the shutdown timeout that is reserved for leaving the cluster and waiting for acknowledgments. At most
  * half of the timeout is reserved.
  */
-const leaveReserveMs = 1_000
+const reservedForLeaveMs = 1_000
 
 /**
  * A single shutdown of a peer. Runs the shutdown steps within their time limits, and reports writes that other peers
@@ -62,8 +62,8 @@ export class PeerShutdown {
         () => layers.finishWork(() => this.#isWaitSkipped || this.#gracePeriod.isOver),
         () => layers.abortWork(),
         () => this.#startTimeout(),
-        () => layers.handOffState(this.#layerBudgetLeftMs),
-        () => layers.flush(this.#layerBudgetLeftMs),
+        () => layers.handOffState(this.#remainingLayerBudgetMs),
+        () => layers.flush(this.#remainingLayerBudgetMs),
         () => layers.close(),
       ]
       return this.#runSteps(steps, () => Promise.all([...layers.killProcesses(), leave()]))
@@ -71,11 +71,11 @@ export class PeerShutdown {
 
     if (layers.hasBusyStoppingLayer) {
       const steps = [
-        () => [layers.awaitLayerShutdowns(() => (this.#isWaitSkipped ? 0 : this.#layerShutdownsLeftMs))],
+        () => [layers.awaitLayerShutdowns(() => (this.#isWaitSkipped ? 0 : this.#remainingLayerWaitMs))],
         () => this.#startTimeout(),
         () => {
-          const aborted = this.#layerShutdownsLeftMs <= 0 ? layers.abortLayerShutdowns() : []
-          return this.#abortFlushAfterGrace(layers, [...aborted, ...layers.flush(this.#layerBudgetLeftMs)])
+          const aborted = this.#remainingLayerWaitMs <= 0 ? layers.abortLayerShutdowns() : []
+          return this.#abortFlushAfterGrace(layers, [...aborted, ...layers.flush(this.#remainingLayerBudgetMs)])
         },
       ]
       return this.#runSteps(steps, leave)
@@ -105,7 +105,7 @@ export class PeerShutdown {
    * Whether this shutdown has yet to start stopping the layers, because it is still draining or was only just
    * requested.
    */
-  get isBeforeLayers(): boolean {
+  get isLayerStopPending(): boolean {
     return this.#drainEndedAt === Infinity
   }
 
@@ -120,7 +120,7 @@ export class PeerShutdown {
    */
   setGrace(graceMs: number): void {
     this.#hasExplicitGrace = true
-    if (this.isBeforeLayers) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
+    if (this.isLayerStopPending) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
     else this.#gracePeriod.shorten(graceMs)
   }
 
@@ -183,7 +183,9 @@ export class PeerShutdown {
   #startTimeout(): void {
     this.#timeoutStartedAt = this.#clock.now()
     this.#layerWaitMs = Math.max(0, this.#timeoutStartedAt - this.#overallTimeoutStartedAt)
-    this.#stepSequence?.onDoneWaiting(setLongTimeout(this.#clock, this.#layerBudgetLeftMs, () => this.skipLayerWait()))
+    this.#stepSequence?.onDoneWaiting(
+      setLongTimeout(this.#clock, this.#remainingLayerBudgetMs, () => this.skipLayerWait()),
+    )
   }
 
   /**
@@ -198,7 +200,7 @@ export class PeerShutdown {
    * The time left for layers that were already shutting down. No time is set aside for handing off state, because that
    * would abort work that could finish within the timeout.
    */
-  get #layerShutdownsLeftMs(): number {
+  get #remainingLayerWaitMs(): number {
     return Math.min(this.#gracePeriod.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
   }
 
@@ -208,10 +210,10 @@ export class PeerShutdown {
 
   /** The part of the shutdown timeout that the layers may use. The rest is reserved for leaving the cluster. */
   get #layerBudgetMs(): number {
-    return this.#timeoutMs - Math.min(leaveReserveMs, this.#timeoutMs / 2)
+    return this.#timeoutMs - Math.min(reservedForLeaveMs, this.#timeoutMs / 2)
   }
 
-  get #layerBudgetLeftMs(): number {
+  get #remainingLayerBudgetMs(): number {
     return this.#isWaitSkipped ? 0 : Math.max(0, this.#layerBudgetMs - this.#spentMs)
   }
 

@@ -45,7 +45,7 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
   /** Called for each request that shutdown would wait for. Closes the port if the grace period has started. */
   onRequest(): void {
     this.onConnection()
-    if (this.#peerPort.shutdown.isFinishing) this.#close()
+    if (this.#peerPort.shutdown.isStoppingLayers) this.#close()
   }
 
   started(): void {

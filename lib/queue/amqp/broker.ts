@@ -6,7 +6,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { errorMessage, toError } from '../../common/thrown.js'
 import { describeConnectionError, withReconnectFailure } from '../unreachable.js'
-import { BrokerConnection, type OperationLimits } from './connection.js'
+import { BrokerConnection, type OperationTimeouts } from './connection.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -21,10 +21,10 @@ const retryDelayMs = 200
 const maxRetryDelayMs = 2_000
 
 /** Opens a connection to the broker. Aborting the signal destroys its socket. */
-export type Connect = (signal: AbortSignal) => Promise<ChannelModel>
+export type ConnectFunction = (signal: AbortSignal) => Promise<ChannelModel>
 
 export interface BrokerClientDeps {
-  readonly connect: Connect
+  readonly connect: ConnectFunction
   /** How long to keep retrying an operation, in milliseconds. */
   readonly retryTimeoutMs: number
   /** The name of the exclusive queue that serves as a lock for creating queues; see {@link QueueDeclarations}. */
@@ -40,7 +40,7 @@ export class BrokerClient {
   readonly #deps: BrokerClientDeps
   #connection: BrokerConnection | undefined
   /** Aborts the connection that is being opened. */
-  #connectAbort: AbortController | undefined
+  #connectAbortController: AbortController | undefined
   /** Why the last attempt to replace a lost connection failed. Undefined while connected. */
   #reconnectFailure: string | undefined
   isClosed = false
@@ -54,7 +54,7 @@ export class BrokerClient {
     return this.#connection?.openedAt ?? Infinity
   }
 
-  isCurrent(connection: BrokerConnection): boolean {
+  isCurrentConnection(connection: BrokerConnection): boolean {
     return this.#connection === connection
   }
 
@@ -62,21 +62,21 @@ export class BrokerClient {
   async connect(): Promise<void> {
     const { connect, retryTimeoutMs } = this.#deps
     // amqplib has no timeout for a broker that accepts a connection but never responds.
-    const abort = (this.#connectAbort = new AbortController())
+    const abort = (this.#connectAbortController = new AbortController())
     const abortIn = (ms: number): NodeJS.Timeout =>
       setTimeout(() => abort.abort(new Error('the broker is not responding')), ms)
     let timer = abortIn(retryTimeoutMs)
     try {
-      const model = await unlessAborted(connect(abort.signal), abort.signal)
+      const model = await rejectOnAbort(connect(abort.signal), abort.signal)
       clearTimeout(timer)
       timer = abortIn(attemptTimeoutFactor * retryTimeoutMs)
-      this.#connection = await unlessAborted(this.#setUpConnection(model, abort), abort.signal)
+      this.#connection = await rejectOnAbort(this.#setUpConnection(model, abort), abort.signal)
     } catch (error) {
       abort.abort()
       throw error
     } finally {
       clearTimeout(timer)
-      this.#connectAbort = undefined
+      this.#connectAbortController = undefined
     }
   }
 
@@ -92,7 +92,7 @@ export class BrokerClient {
     factor = attemptTimeoutFactor,
   ): Promise<T> {
     const { retryTimeoutMs } = this.#deps
-    const limits: OperationLimits = { blockedCheckMs: retryTimeoutMs, totalMs: factor * retryTimeoutMs }
+    const limits: OperationTimeouts = { blockedCheckMs: retryTimeoutMs, totalMs: factor * retryTimeoutMs }
     const deadline = Date.now() + retryTimeoutMs
     let tries = 0
     const run = (): Promise<T> => {
@@ -118,7 +118,7 @@ export class BrokerClient {
   /** Closes the connection, which makes the broker requeue all jobs that this process holds. */
   async close(): Promise<void> {
     this.isClosed = true
-    this.#connectAbort?.abort(new Error('the queue was closed'))
+    this.#connectAbortController?.abort(new Error('the queue was closed'))
     await this.#connection?.close()
   }
 
@@ -167,7 +167,7 @@ export class BrokerClient {
  * Waits for a promise, but rejects early if the signal is aborted. This is needed because amqplib leaves some promises
  * pending when a connection closes.
  */
-async function unlessAborted<T extends object>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+async function rejectOnAbort<T extends object>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   const result = await raceTimeout(refSystemTimers, Infinity, promise, signal)
   if (result === undefined) throw toError(signal.reason)
   return result

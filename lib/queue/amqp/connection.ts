@@ -21,7 +21,7 @@ const notConfirmedMessage = 'the queue did not accept the message'
 const connectionLostMessage = 'the connection was lost'
 
 /** Time limits of an operation. */
-export interface OperationLimits {
+export interface OperationTimeouts {
   /** How often to check whether the broker has blocked the connection, in ms. If it has, the operation fails. */
   readonly blockedCheckMs: number
   /** Timeout for the whole operation, in ms. */
@@ -35,7 +35,7 @@ export class BrokerConnection {
   readonly openedAt = Date.now()
   readonly #amqpConnection: ChannelModel
   readonly #publishChannel: ConfirmChannel
-  readonly #socketAbort: AbortController
+  readonly #socketAbortController: AbortController
   /** The channel on which {@link BrokerConnection.isDeliverable} publishes its probe messages. */
   #probeChannel: Promise<ConfirmChannel> | undefined
   /** The correlation IDs of probe messages that the broker returned as unroutable. */
@@ -80,7 +80,9 @@ export class BrokerConnection {
       // A publish channel can close while the connection stays open. Close the connection too, so that it is replaced.
       setImmediate(() => void connection.close())
     })
-    publisher.on('return', ({ properties }: Message) => connection.#onReturned(String(properties.correlationId)))
+    publisher.on('return', ({ properties }: Message) =>
+      connection.#onUnroutableMessage(String(properties.correlationId)),
+    )
     return connection
   }
 
@@ -92,7 +94,7 @@ export class BrokerConnection {
     socketAbort: AbortController,
   ) {
     this.#amqpConnection = model
-    this.#socketAbort = socketAbort
+    this.#socketAbortController = socketAbort
     this.#publishChannel = publisher
     this.queues = new QueueDeclarations(this, declarer, creationLockQueue)
   }
@@ -102,7 +104,7 @@ export class BrokerConnection {
    * memory or disk space stops reading from any connection that has published, so no operation on that connection gets
    * a response.
    */
-  async run<T>(operation: () => Promise<T>, { blockedCheckMs, totalMs }: OperationLimits): Promise<T> {
+  async run<T>(operation: () => Promise<T>, { blockedCheckMs, totalMs }: OperationTimeouts): Promise<T> {
     if (this.isLost) throw new Error(connectionLostMessage)
     if (this.#blockedReason !== undefined) throw new Error(this.#unresponsiveReason())
     const { promise, resolve, reject } = deferred<T>()
@@ -147,15 +149,15 @@ export class BrokerConnection {
    *
    * @param otherQueue a queue that is known to work
    */
-  async isDeliverable(queue: string, otherQueue: string): Promise<boolean | undefined> {
+  async probeQueue(queue: string, otherQueue: string): Promise<boolean | undefined> {
     const prober = await (this.#probeChannel ??= this.#openProbeChannel())
     const correlationId = String(++this.#lastCorrelationId)
     const options = { correlationId, expiration: '0', mandatory: true }
     const isConfirmed = publishOnChannel(prober, queue, Buffer.alloc(0), options).then(
       () => !this.#returnedProbes.delete(correlationId),
     )
-    const isDeliverable = await raceTimeout(refSystemTimers, probeTimeoutMs, isConfirmed)
-    if (isDeliverable !== undefined) return isDeliverable
+    const probeQueue = await raceTimeout(refSystemTimers, probeTimeoutMs, isConfirmed)
+    if (probeQueue !== undefined) return probeQueue
     await this.publish('', otherQueue, new Uint8Array(0), { messageId: markerPrefix })
     const isLateDeliverable = await raceTimeout(refSystemTimers, 0, isConfirmed)
     if (isLateDeliverable === undefined) prober.close().catch(() => undefined)
@@ -189,7 +191,7 @@ export class BrokerConnection {
    * Handles a message that the broker returned as unroutable, by rejecting its publish. The target queue is gone and
    * others may be too, so all cached declarations are invalidated.
    */
-  #onReturned(correlationId: string): void {
+  #onUnroutableMessage(correlationId: string): void {
     this.queues.invalidateAll()
     this.#unconfirmedPublishes.get(correlationId)?.(new Error('the queue does not exist'))
   }
@@ -209,7 +211,7 @@ export class BrokerConnection {
 
   async close(): Promise<void> {
     await settledWithin(refSystemTimers, closeTimeoutMs, [this.#amqpConnection.close()])
-    this.#socketAbort.abort()
+    this.#socketAbortController.abort()
   }
 }
 

@@ -5,12 +5,12 @@ import { settledWithin, sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { errorMessage } from '../../common/thrown.js'
 import { firstAttempt, nextAttempt } from '../attempts.js'
-import type { Counting, Delivery, EngineConsumer } from '../engine.js'
+import type { AttemptCounting, Delivery, EngineConsumer } from '../engine.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { decodeHeader, type JobHeader, getRequeueCount, getRevisionId } from './header.js'
 import { type JobQueues, minDelayStepMs } from './job-queues.js'
-import type { JobKeys } from './keys.js'
+import type { IdempotencyKeys } from './keys.js'
 import type { OutcomeStream } from './outcome-stream.js'
 
 const log = createDebug('telepathine:queue')
@@ -60,7 +60,7 @@ interface BrokerConsumer {
 interface DeliveriesDeps {
   readonly broker: BrokerClient
   readonly jobs: JobQueues
-  readonly keys: JobKeys
+  readonly keys: IdempotencyKeys
   readonly outcomes: OutcomeStream
   readonly keepMs: number
 }
@@ -119,7 +119,7 @@ export class BrokerDeliveries {
   }
 
   /** Republishes a job, and then acknowledges the old message. */
-  async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
+  async requeue({ id }: Delivery, delayMs: number, counting: AttemptCounting): Promise<void> {
     const { jobs, outcomes } = this.#deps
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
@@ -139,7 +139,7 @@ export class BrokerDeliveries {
   /** Implements `Engine.isCurrent`. */
   async isCurrent({ id }: Delivery): Promise<boolean> {
     const delivery = this.#heldJobs.get(id)
-    if (delivery === undefined || !(await this.#claimRevision(delivery)) || !(await this.#claimKey(delivery)))
+    if (delivery === undefined || !(await this.#checkIsValidCopy(delivery)) || !(await this.#claimKey(delivery)))
       return false
     if (!delivery.wasRequeued) return true
     // The broker requeues a job whenever a connection closes, even if the job's worker is still running, and any number
@@ -251,7 +251,7 @@ export class BrokerDeliveries {
     const { header, consumer } = held
     const remainingMs = header.dueAt - Date.now()
     if (remainingMs >= minDelayStepMs) {
-      if (!held.isPossibleRedelivery || (await this.#claimRevision(held)))
+      if (!held.isPossibleRedelivery || (await this.#checkIsValidCopy(held)))
         await this.requeue(held, remainingMs, 'uncounted')
       return
     }
@@ -271,7 +271,7 @@ export class BrokerDeliveries {
    * Checks whether a possibly redelivered message is the one valid copy of its job, by claiming it in the outcome
    * stream. A duplicate or outdated copy is removed from the queue.
    */
-  async #claimRevision(delivery: BrokerDelivery): Promise<boolean> {
+  async #checkIsValidCopy(delivery: BrokerDelivery): Promise<boolean> {
     const isLatest = await this.#deps.outcomes.claim(getRevisionId(delivery.token, delivery.header), delivery.publishId)
     if (!this.#isHeld(delivery)) return false
     delivery.isLatest = isLatest

@@ -28,20 +28,20 @@ import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
 import { isSuccess } from '../dependencies.js'
 import { describeConnectionError } from '../unreachable.js'
 import { browse, type BrowseOptions } from './browse.js'
-import { BrokerClient, type Connect, transferTimeoutFactor } from './broker.js'
+import { BrokerClient, type ConnectFunction, transferTimeoutFactor } from './broker.js'
 import { BrokerDeliveries } from './deliveries.js'
 import { decodeHeader, randomId, getRevisionId } from './header.js'
 import { JobQueues } from './job-queues.js'
-import { JobKeys } from './keys.js'
+import { IdempotencyKeys } from './keys.js'
 import { OutcomeStream } from './outcome-stream.js'
 import { classicOptions, quorumOptions, withSingleConsumer } from './queues.js'
 import { firstAttempt } from '../attempts.js'
 import type {
   AddResult,
-  Counting,
+  AttemptCounting,
   DeadLetter,
   Delivery,
-  Depth,
+  QueueDepth,
   DiscardResult,
   Engine,
   EngineConsumer,
@@ -79,7 +79,7 @@ export async function open(
     // Pass the credentials explicitly, because amqplib decodes non-ASCII credentials in a URL incorrectly.
     ...(user === '' && password === '' ? undefined : { credentials: amqp.credentials.plain(user, password) }),
   }
-  const connect: Connect = (signal) => amqp.connect(address.href, Object.assign({ signal }, socket))
+  const connect: ConnectFunction = (signal) => amqp.connect(address.href, Object.assign({ signal }, socket))
   const engine = new AMQPEngine(connect, settings, retryTimeoutMs)
   try {
     await engine.connected
@@ -101,11 +101,11 @@ export class AMQPEngine implements Engine {
   readonly #keepMs: number
   readonly #broker: BrokerClient
   readonly #outcomes: OutcomeStream
-  readonly #jobKeys: JobKeys
+  readonly #jobKeys: IdempotencyKeys
   readonly #jobQueues: JobQueues
   readonly #deliveries: BrokerDeliveries
 
-  constructor(connect: Connect, { name, keepMs }: EngineSettings, retryTimeoutMs = defaultRetryTimeoutMs) {
+  constructor(connect: ConnectFunction, { name, keepMs }: EngineSettings, retryTimeoutMs = defaultRetryTimeoutMs) {
     this.#name = name
     this.#keepMs = keepMs
     const broker = new BrokerClient({
@@ -121,7 +121,12 @@ export class AMQPEngine implements Engine {
       onReconnect: () => this.#outcomes.resume(),
     })
     const outcomes = new OutcomeStream(broker, this.#queueName('outcomes'), keepMs)
-    const keys = new JobKeys(broker, (token) => this.#queueName(`key.${token}`), this.#queueName('outcomes'), keepMs)
+    const keys = new IdempotencyKeys(
+      broker,
+      (token) => this.#queueName(`key.${token}`),
+      this.#queueName('outcomes'),
+      keepMs,
+    )
     const jobs = new JobQueues(broker, (suffix) => this.#queueName(suffix))
     this.#broker = broker
     this.#outcomes = outcomes
@@ -150,7 +155,7 @@ export class AMQPEngine implements Engine {
     return this.#deliveries.settle(delivery, ({ token }) => this.#outcomes.store(token, outcome))
   }
 
-  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+  requeue(delivery: Delivery, delayMs: number, counting: AttemptCounting): Promise<void> {
     return this.#deliveries.requeue(delivery, delayMs, counting)
   }
 
@@ -244,7 +249,7 @@ export class AMQPEngine implements Engine {
    * Resolves to the job counts by job name. AMQP can count only waiting messages, and only in queues whose names this
    * connection knows.
    */
-  async depths(): Promise<Depth[]> {
+  async depths(): Promise<QueueDepth[]> {
     return this.#broker.withRetry((connection) =>
       Promise.all(
         this.#jobQueues.knownQueues(connection).map(async ({ service, queue }) => {

@@ -30,7 +30,7 @@ export class JobQueues {
   /** Returns the job queues that this connection knows about, each with its job name. */
   knownQueues({ queues }: BrokerConnection): { service: string; queue: string }[] {
     const prefix = this.#queueName('work.')
-    return queues.names
+    return queues.queueNames
       .filter((queue) => queue.startsWith(prefix))
       .map((queue) => ({ service: queue.slice(prefix.length), queue }))
   }

@@ -29,7 +29,7 @@ const jobIdArgument = 'x-dead-letter-routing-key'
  *
  * The queues are declared without a type, as in earlier releases, so a virtual host may make them quorum queues.
  */
-export class JobKeys {
+export class IdempotencyKeys {
   readonly #broker: BrokerClient
   readonly #queueName: (token: string) => string
   /** A queue that is known to work. */
@@ -49,7 +49,7 @@ export class JobKeys {
       const { queues } = connection
       const queue = this.#queueName(token)
       // Probe with a message, because any declaration would reset the queue's TTL and extend the key's lifetime.
-      const isDeliverable = await connection.isDeliverable(queue, this.#healthyQueue)
+      const isDeliverable = await connection.probeQueue(queue, this.#healthyQueue)
       if (isDeliverable !== undefined) return isDeliverable
       // The key's queue didn't respond, so a crash may have destroyed it. Such a queue never expires, so recreate it
       // with the same owner.

@@ -5,7 +5,7 @@ import { startWatch } from '../watch.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { claimPrefix, OutcomeCache } from './outcomes.js'
-import { reportToAll } from '../../common/warnings.js'
+import { reportToAllPeers } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -63,7 +63,7 @@ export class OutcomeStream {
     if (seconds * 1_000 >= this.#keepMs) return
     const dropped = `RabbitMQ drops outcomes after ${seconds}s, the retention that ${this.#queue} was created with`
     const cause = `keep is ${this.#keepMs} ms, but ${dropped}`
-    reportToAll({ code: 'ERR_OPTION', subject: cause, cause, remedy: 'lower keep, or delete that stream' })
+    reportToAllPeers({ code: 'ERR_OPTION', subject: cause, cause, remedy: 'lower keep, or delete that stream' })
   }
 
   /** Stores a job's outcome. Storing an empty outcome revokes the job's previous outcome. */
@@ -125,10 +125,10 @@ export class OutcomeStream {
       await connection.openChannel(async (channel) => {
         channel.on('close', () => {
           connection.queues.invalidate('outcomes')
-          if (this.#broker.isCurrent(connection)) this.resume()
+          if (this.#broker.isCurrentConnection(connection)) this.resume()
         })
         await channel.prefetch(1_000)
-        this.#cache.restart()
+        this.#cache.resetForReplay()
         const since = Math.floor((Date.now() - this.#keepMs) / 1_000)
         await channel.consume(
           this.#queue,

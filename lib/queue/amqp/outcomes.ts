@@ -93,11 +93,11 @@ export class OutcomeCache {
       // Another caller has already written the next marker.
       if (this.#markerCount > count) return this.#pendingCatchUp
     }
-    this.#pendingCatchUp ??= this.#roundTripMarker(writeMarker).finally(() => (this.#pendingCatchUp = undefined))
+    this.#pendingCatchUp ??= this.#writeAndAwaitMarker(writeMarker).finally(() => (this.#pendingCatchUp = undefined))
     return this.#pendingCatchUp
   }
 
-  async #roundTripMarker(writeMarker: (marker: string) => Promise<void>): Promise<void> {
+  async #writeAndAwaitMarker(writeMarker: (marker: string) => Promise<void>): Promise<void> {
     this.#markerCount++
     const marker = `${markerPrefix}${randomBytes(9).toString('base64url')}`
     const arrival = deferred<'arrived'>()
@@ -115,7 +115,7 @@ export class OutcomeCache {
   }
 
   /** Clears the cache before the stream is replayed. Lookups return nothing until `catchUp` has completed. */
-  restart(): void {
+  resetForReplay(): void {
     this.#isReplaying = true
     this.#entries.clear()
     this.#totalBytes = 0

@@ -9,7 +9,7 @@ import { parseArgumentMismatch, isNotFoundError, isChannelError, type ChannelErr
  */
 const persistDelayMs = 1_500
 /** How often a connection retries acquiring the lock for creating queues. */
-const lockRetryMs = 100
+const lockRetryDelayMs = 100
 /** RESOURCE_LOCKED: the queue belongs to another connection. */
 const resourceLockedCode = 405
 /**
@@ -75,7 +75,7 @@ export class QueueDeclarations {
   }
 
   /** The queues that exist, as far as this connection knows. */
-  get names(): readonly string[] {
+  get queueNames(): readonly string[] {
     return [...this.#knownQueueNames]
   }
 
@@ -136,7 +136,7 @@ export class QueueDeclarations {
   }
 
   isDeclared(queue: string): Promise<boolean> {
-    return this.#requestSucceeds((channel) => channel.checkQueue(queue))
+    return this.#isRequestAccepted((channel) => channel.checkQueue(queue))
   }
 
   /** Resolves to the existing queue's value for the argument `name`, if it differs from the value in `options`. */
@@ -171,15 +171,15 @@ export class QueueDeclarations {
   }
 
   #hasMarkerExchange(queue: string): Promise<boolean> {
-    return this.#requestSucceeds((channel) => channel.checkExchange(queue))
+    return this.#isRequestAccepted((channel) => channel.checkExchange(queue))
   }
 
   /** Acquires the creation lock, and creates all pending queues. */
   async #createPendingQueues(): Promise<void> {
     if (this.#queuesToCreate.size === 0) return
     const lockOptions = { exclusive: true, durable: false }
-    while (!(await this.#requestSucceeds((channel) => channel.assertQueue(this.#creationLockQueue, lockOptions)))) {
-      await sleep(refSystemTimers, lockRetryMs)
+    while (!(await this.#isRequestAccepted((channel) => channel.assertQueue(this.#creationLockQueue, lockOptions)))) {
+      await sleep(refSystemTimers, lockRetryDelayMs)
     }
     try {
       const created: string[] = []
@@ -197,7 +197,7 @@ export class QueueDeclarations {
       }
     } finally {
       // If the lock can't be released, closing the connection releases it.
-      await this.#requestSucceeds((channel) => channel.deleteQueue(this.#creationLockQueue)).catch(() =>
+      await this.#isRequestAccepted((channel) => channel.deleteQueue(this.#creationLockQueue)).catch(() =>
         this.#connection.close(),
       )
     }
@@ -217,7 +217,7 @@ export class QueueDeclarations {
    * Resolves to true if a request succeeds, or to false if the queue or exchange is missing or belongs to another
    * connection.
    */
-  async #requestSucceeds(request: (channel: Channel) => Promise<unknown>): Promise<boolean> {
+  async #isRequestAccepted(request: (channel: Channel) => Promise<unknown>): Promise<boolean> {
     const rejection = await this.tryRequest(request)
     if (rejection === undefined) return true
     if (rejection.code === resourceLockedCode || isNotFoundError(rejection)) return false

@@ -1,5 +1,5 @@
 /** Counts jobs by job name and state. A transaction accumulates its changes in memory, and writes each count once. */
-import type { Depth } from '../engine.js'
+import type { QueueDepth } from '../engine.js'
 import type { CountRow, TypedTable } from './table.js'
 
 /** The states of a job. Each value is an index into a row of counts. */
@@ -22,7 +22,7 @@ export class CountTable {
   }
 
   /** Returns the job counts as of the last commit. */
-  depths(): Depth[] {
+  depths(): QueueDepth[] {
     return this.#table.all(['count']).map(({ key: [, service], value: [waiting, delayed, running, dead] }) => {
       return { service, waiting, delayed, running, dead }
     })

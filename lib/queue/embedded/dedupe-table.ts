@@ -13,7 +13,7 @@ const rowFormatVersion = 1
  */
 const cleanupBatchSize = 4
 
-export interface LatestJob extends Pick<DedupedJob, 'token' | 'attempts' | 'expiresAt' | 'blob'> {
+export interface LatestDedupedJob extends Pick<DedupedJob, 'token' | 'attempts' | 'expiresAt' | 'blob'> {
   /** The token of the job that must finish before this one starts. */
   readonly earlier: string | undefined
 }
@@ -28,7 +28,7 @@ export class DedupeTable {
     this.#isUnfinished = isUnfinished
   }
 
-  get(id: string): LatestJob | undefined {
+  get(id: string): LatestDedupedJob | undefined {
     const row = this.#table.get(['dedupe', id])
     if (row === undefined) return undefined
     const [rowVersion, token, earlier, attempts, expiresAt, blob] = row
@@ -36,12 +36,12 @@ export class DedupeTable {
     return { token, earlier: earlier || undefined, attempts, expiresAt, blob: blob || undefined }
   }
 
-  put(id: string, { token, earlier = '', attempts, expiresAt, blob = '' }: LatestJob): void {
-    if (!this.#table.has(['dedupe', id])) this.#removeStaleAfter(id)
+  put(id: string, { token, earlier = '', attempts, expiresAt, blob = '' }: LatestDedupedJob): void {
+    if (!this.#table.has(['dedupe', id])) this.#removeStaleNeighbors(id)
     this.#table.put(['dedupe', id], [rowFormatVersion, token, earlier, attempts, expiresAt, blob])
   }
 
-  #removeStaleAfter(id: string): void {
+  #removeStaleNeighbors(id: string): void {
     for (const { key, value } of Array.from(this.#table.scan(['dedupe', id], ['dedupe'], cleanupBatchSize))) {
       const [stored, token, earlier] = value
       if (stored !== rowFormatVersion || this.#isUnfinished(token) || (earlier !== '' && this.#isUnfinished(earlier)))

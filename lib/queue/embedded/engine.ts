@@ -19,10 +19,10 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type {
   AddResult,
-  Counting,
+  AttemptCounting,
   DeadLetter,
   Delivery,
-  Depth,
+  QueueDepth,
   DiscardResult,
   Engine,
   EngineConsumer,
@@ -40,7 +40,7 @@ import type {
   NewJob,
   OutcomeListener,
   JobDependencies,
-  Readiness,
+  DependencyReadiness,
   JobCounts,
 } from '../engine.js'
 import { ItemTable } from './item-table.js'
@@ -55,7 +55,7 @@ import { RecordTable } from './record-table.js'
 import { limitsRecordName, pausesRecordName, storeJobControl } from '../job-controls.js'
 import type { Table } from './table.js'
 import { ValueTable } from './value-table.js'
-import { Writer } from './writer.js'
+import { BatchWriter } from './writer.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -128,7 +128,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   readonly stores: LocalStores
   readonly #host: EmbeddedHost
   readonly #jobStore: EmbeddedJobStore
-  readonly #writer: Writer
+  readonly #writer: BatchWriter
   readonly #locks: LocalLocks
   readonly #records: RecordTable
   readonly #values: ValueTable
@@ -142,7 +142,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   readonly #justAddedTokens = new Set<string>()
   #tokensToUntrack: string[] = []
   /** The tokens of watched jobs whose outcomes have been announced but not read yet. */
-  #settledTokens: string[] = []
+  #unreadOutcomeTokens: string[] = []
   #closePromise: Promise<void> | undefined
 
   constructor(host: EmbeddedHost, keepMs: number) {
@@ -154,7 +154,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
       wall: () => Math.floor(clock.wall()),
       soon: (run: () => void) => host.soon(run),
     }
-    this.#writer = new Writer(transactions, this.#jobStore, (notices) => this.#broadcastNotices(notices))
+    this.#writer = new BatchWriter(transactions, this.#jobStore, (notices) => this.#broadcastNotices(notices))
     this.#keepMs = keepMs
     this.#records = new RecordTable(table)
     this.#values = new ValueTable(table)
@@ -228,7 +228,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     })
   }
 
-  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+  requeue(delivery: Delivery, delayMs: number, counting: AttemptCounting): Promise<void> {
     return this.#consumers.requeue(delivery, delayMs, counting)
   }
 
@@ -287,7 +287,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     })
   }
 
-  async #checkDependencies(delivery: Delivery, after: JobDependencies): Promise<Readiness> {
+  async #checkDependencies(delivery: Delivery, after: JobDependencies): Promise<DependencyReadiness> {
     const held = this.#consumers.getHeldJob(delivery)
     if (held === undefined) return 'waits'
     if (this.#read(() => this.#jobStore.isHeld(held) && this.#jobStore.hasDependenciesMet(held.token))) return 'ready'
@@ -316,7 +316,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     }
   }
 
-  async depths(): Promise<Depth[]> {
+  async depths(): Promise<QueueDepth[]> {
     return this.#read(() => this.#jobStore.depths())
   }
 
@@ -372,9 +372,9 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     // If this write fails, the other processes requeue the held jobs once this process is gone.
     await this.#writer
       .write((jobStore, now, notices) => {
-        this.#consumers.requeueParked(now)
+        this.#consumers.requeueUnstartedJobs(now)
         jobStore.removeProcess(this.#host.process, 'uncounted', now)
-        this.#locks.handOffOrphans(now, notices)
+        this.#locks.handOffOrphanedLocks(now, notices)
       })
       .catch((error: unknown) => log('%O', error))
     await this.#writer.close()
@@ -419,7 +419,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   onNotice(line: string): void {
-    if (line.startsWith('out ')) this.#onSettled(line.slice(4))
+    if (line.startsWith('out ')) this.#onOutcomeStored(line.slice(4))
     else if (line === 'job *') this.#consumers.poll()
     else if (line.startsWith('job ')) this.#consumers.poll(line.slice(4))
     else if (line.startsWith('cancel ')) this.#consumers.checkCancelled(line.slice(7))
@@ -427,9 +427,9 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     else if (line === recheckNotice) this.#recheckAll()
   }
 
-  #onSettled(token: string): void {
+  #onOutcomeStored(token: string): void {
     this.#justAddedTokens.delete(token)
-    if (this.#watches.has(token) && this.#settledTokens.push(token) === 1)
+    if (this.#watches.has(token) && this.#unreadOutcomeTokens.push(token) === 1)
       queueMicrotask(() => this.#notifyOutcomeWatchers())
   }
 
@@ -438,8 +438,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
    * snapshot costs more than a read.
    */
   #notifyOutcomeWatchers(): void {
-    const tokens = this.#settledTokens
-    this.#settledTokens = []
+    const tokens = this.#unreadOutcomeTokens
+    this.#unreadOutcomeTokens = []
     let outcomes: (Uint8Array | undefined)[] = []
     try {
       outcomes = this.#read(() => tokens.map((token) => this.#jobStore.outcome(token)))
@@ -475,10 +475,10 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     try {
       // The process may have been killed after a commit but before notifying the others, so recheck everything.
       this.#recheckAll()
-      if (!this.#read(() => this.#jobStore.processes()).includes(process)) return await this.#locks.checkOrphans()
+      if (!this.#read(() => this.#jobStore.processes()).includes(process)) return await this.#locks.checkOrphanedLocks()
       await this.#writer.write((jobStore, now, notices) => {
         jobStore.removeProcess(process, 'counted', now)
-        this.#locks.handOffOrphans(now, notices)
+        this.#locks.handOffOrphanedLocks(now, notices)
       })
       await this.#host.cleanUpProcess?.(process)
     } catch (error) {

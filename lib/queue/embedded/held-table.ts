@@ -44,7 +44,7 @@ interface HeldBatch {
   isChanged: boolean
 }
 
-export class HeldTable {
+export class HeldJobTable {
   readonly #table: TypedTable
   /** The batches that this transaction has read. */
   readonly #batches = new Map<number, HeldBatch>()
@@ -54,7 +54,7 @@ export class HeldTable {
   }
 
   /** Whether a job is still held as of the last commit. */
-  isCommitted({ token, process, batch }: HeldJob): boolean {
+  isHeldAsOfLastCommit({ token, process, batch }: HeldJob): boolean {
     return this.#table.get(['held', process, batch])?.includes(token) === true
   }
 
@@ -64,7 +64,7 @@ export class HeldTable {
   }
 
   /** Returns the attempt number of a held job as of the last commit, or undefined if it isn't held. */
-  attemptOf(token: string): number | undefined {
+  getAttempt(token: string): number | undefined {
     const row = this.#table.all(['held']).find(({ value }) => value.includes(token))?.value
     return row && Number(row[row.indexOf(token) + 1])
   }

@@ -11,26 +11,26 @@ import { formatErrorMessage, currentFormat } from '../../common/disk/stored.js'
 import { firstAttempt, nextAttempt } from '../attempts.js'
 import type {
   AddResult,
-  Counting,
+  AttemptCounting,
   DeadLetter,
   DedupedJob,
-  Depth,
+  QueueDepth,
   FoundJob,
   JobPage,
   ListedJob,
   PageOptions,
   NewJob,
   JobDependencies,
-  Readiness,
+  DependencyReadiness,
 } from '../engine.js'
 import { type DependencyStatus, isSuccess, recheckDelayMs } from '../dependencies.js'
 import { quarantineThreshold, quarantineRank } from '../quarantine.js'
 import { CountTable, JobState } from './count-table.js'
 import { DedupeTable } from './dedupe-table.js'
 import { ExpiryTable } from './expiry-table.js'
-import { maxBatchSize, type HeldJob, HeldTable } from './held-table.js'
+import { maxBatchSize, type HeldJob, HeldJobTable } from './held-table.js'
 import { type JobRow, type Key, type Table, type TableEntry, TypedTable, type WaitingRow } from './table.js'
-import { type DependencyWait, WaitTable } from './wait-table.js'
+import { type DependencyWait, DependencyTable } from './wait-table.js'
 
 /** The highest priority. */
 export const maxPriority = 10
@@ -46,7 +46,7 @@ const maxSkippedJobs = 2_000
  * The expiration time used when a deduplicated job waits for the running job with the same `dedupe` ID. This kind of
  * wait never expires, and the sentinel value distinguishes it from a wait caused by the `after` option.
  */
-const successorExpiry = Number.MAX_VALUE
+const dedupeWaitExpiry = Number.MAX_VALUE
 
 /** An unfinished job; see {@link JobRow}. */
 type StoredJob = ReturnType<typeof parseJobRow>
@@ -56,9 +56,9 @@ export class EmbeddedJobStore {
   readonly queuedJobNames = new Set<string>()
   readonly #table: TypedTable
   readonly #counts: CountTable
-  readonly #heldJobs: HeldTable
+  readonly #heldJobs: HeldJobTable
   readonly #expiries: ExpiryTable
-  readonly #dependencyWaits: WaitTable
+  readonly #dependencies: DependencyTable
   readonly #dedupeTable: DedupeTable
   /** The last sequence number, if this transaction has used one. */
   #lastSeq: number | undefined
@@ -66,9 +66,9 @@ export class EmbeddedJobStore {
   constructor(table: Table) {
     this.#table = new TypedTable(table)
     this.#counts = new CountTable(this.#table)
-    this.#heldJobs = new HeldTable(this.#table)
+    this.#heldJobs = new HeldJobTable(this.#table)
     this.#expiries = new ExpiryTable(this.#table, (token) => this.#removeOutcome(token))
-    this.#dependencyWaits = new WaitTable(this.#table, (token) => this.#dependencyStatus(token))
+    this.#dependencies = new DependencyTable(this.#table, (token) => this.#dependencyStatus(token))
     this.#dedupeTable = new DedupeTable(this.#table, (token) => this.#getJob(token) !== undefined)
   }
 
@@ -116,7 +116,7 @@ export class EmbeddedJobStore {
     } else {
       earlier = [latest?.token, latest?.earlier].find((it) => it !== undefined && this.#dependencyStatus(it) === 'open')
     }
-    const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: successorExpiry }
+    const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: dedupeWaitExpiry }
     this.#storeJob({ ...added, token, after }, queueKey && job ? job.seq : this.#nextSeq(), now)
     this.#dedupeTable.put(added.id, { ...added, token, earlier })
     return token
@@ -126,7 +126,7 @@ export class EmbeddedJobStore {
     const rank = maxPriority - priority
     const row: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
     const job = this.#putJobRow(token, row)
-    const wait = after && this.#dependencyWaits.add(token, seq, after, now)
+    const wait = after && this.#dependencies.add(token, seq, after, now)
     if (wait === undefined || delayMs > 0) this.#enqueue([token, firstAttempt], job, delayMs, now)
     else this.#enqueueDependent([token, firstAttempt], job, wait, now)
   }
@@ -176,7 +176,7 @@ export class EmbeddedJobStore {
       const job = this.#getJob(token)
       if (job === undefined) continue
       this.#counts.change(job.service, JobState.later, -1)
-      const wait = this.#dependencyWaits.isUsed ? this.#dependencyWaits.get(token, job.seq) : undefined
+      const wait = this.#dependencies.hasDependentJobs ? this.#dependencies.get(token, job.seq) : undefined
       if (wait === undefined) this.#enqueue(value, job, 0, now)
       else this.#enqueueDependent(value, job, wait, now)
     }
@@ -222,10 +222,10 @@ export class EmbeddedJobStore {
     this.#table.put(['dead', service, job.seq], [token, outcome])
     // Take the job out of quarantine now, because the dead letter may be retried by an earlier release, which wouldn't
     // reset its rank.
-    if (job.rank >= quarantineRank) this.#setRankTier(token, 0)
+    if (job.rank >= quarantineRank) this.#setQuarantineTier(token, 0)
     this.#counts.change(service, JobState.dead, 1)
-    if (this.#dependencyWaits.isUsed)
-      for (const waiter of this.#dependencyWaits.getDependents(token)) this.#wakeDependent(waiter)
+    if (this.#dependencies.hasDependentJobs)
+      for (const waiter of this.#dependencies.getDependents(token)) this.#wakeDependent(waiter)
     return true
   }
 
@@ -243,7 +243,7 @@ export class EmbeddedJobStore {
 
   /** Whether a job is still held as of the last commit. */
   isHeld(held: HeldJob): boolean {
-    return this.#heldJobs.isCommitted(held)
+    return this.#heldJobs.isHeldAsOfLastCommit(held)
   }
 
   /** The outcome of a finished job or a dead letter. */
@@ -273,7 +273,7 @@ export class EmbeddedJobStore {
       const dueAt = dueTimeFromKey(queueKey)
       return { ...job, state: dueAt === undefined ? 'waiting' : 'delayed', attempts: attempt - 1, dueAt }
     }
-    const attempts = this.#heldJobs.attemptOf(token)
+    const attempts = this.#heldJobs.getAttempt(token)
     // A job that isn't found anywhere must be delayed: releases up to 1.1.0 don't store a retry's due time with the
     // job, so the lookup above misses it.
     return attempts === undefined ? { ...job, state: 'delayed' } : { ...job, state: 'running', attempts }
@@ -289,8 +289,8 @@ export class EmbeddedJobStore {
     const job = this.#removeDeadLetter(token)
     if (job === undefined) return false
     this.#enqueue([token, firstAttempt], job, 0, now)
-    if (this.#dependencyWaits.isUsed)
-      for (const each of [token, ...this.#dependencyWaits.getDependents(token)]) this.#delayIfBlocked(each, now)
+    if (this.#dependencies.hasDependentJobs)
+      for (const each of [token, ...this.#dependencies.getDependents(token)]) this.#delayIfBlocked(each, now)
     return true
   }
 
@@ -300,8 +300,8 @@ export class EmbeddedJobStore {
    */
   #delayIfBlocked(token: string, now: number): void {
     const job = this.#getJob(token)
-    const wait = job && this.#dependencyWaits.get(token, job.seq)
-    if (job === undefined || wait === undefined || wait.expiresAt === successorExpiry) return
+    const wait = job && this.#dependencies.get(token, job.seq)
+    if (job === undefined || wait === undefined || wait.expiresAt === dedupeWaitExpiry) return
     const row = this.#table.take(['ready', job.service, job.rank, job.seq])
     if (row === undefined) return
     this.#counts.change(job.service, JobState.ready, -1)
@@ -398,7 +398,7 @@ export class EmbeddedJobStore {
     if (due !== undefined && this.#table.take(['later', due, seq])) return JobState.later
     const holder = this.#heldJobs.removeToken(token)
     if (holder !== undefined) {
-      this.#blockSuccessor(token, holder)
+      this.#blockNextDedupedJob(token, holder)
       return JobState.held
     }
     const foundDue = this.#getStoredDueTime(token, job) ?? this.#scanForDueTime(seq)
@@ -411,11 +411,11 @@ export class EmbeddedJobStore {
    * Called when a running job is cancelled. Blocks the next job with the same `dedupe` ID until `process` has settled
    * the cancelled job or is gone, so that the two don't run concurrently.
    */
-  #blockSuccessor(token: string, process: string): void {
-    if (!this.#dependencyWaits.isUsed || this.#table.get(['life', process]) !== 2) return
-    const successor = this.#dependencyWaits
+  #blockNextDedupedJob(token: string, process: string): void {
+    if (!this.#dependencies.hasDependentJobs || this.#table.get(['life', process]) !== 2) return
+    const successor = this.#dependencies
       .getDependents(token)
-      .find((waiter) => this.#getWait(waiter)?.expiresAt === successorExpiry)
+      .find((waiter) => this.#getWait(waiter)?.expiresAt === dedupeWaitExpiry)
     if (successor !== undefined) this.#table.put(['lingers', token], [process, successor])
   }
 
@@ -436,7 +436,7 @@ export class EmbeddedJobStore {
   /** Whether all of a job's dependencies are known to have succeeded as of the last commit. */
   hasDependenciesMet(token: string): boolean {
     const wait = this.#getWait(token)
-    return wait !== undefined && this.#dependencyWaits.hasDependenciesMet(token, wait)
+    return wait !== undefined && this.#dependencies.hasDependenciesMet(token, wait)
   }
 
   /**
@@ -445,46 +445,45 @@ export class EmbeddedJobStore {
    */
   isBeforeRecheck(token: string, now: number): boolean {
     const wait = this.#getWait(token)
-    return wait !== undefined && wait.expiresAt < successorExpiry && now < wait.due
+    return wait !== undefined && wait.expiresAt < dedupeWaitExpiry && now < wait.due
   }
 
   /** Checks the dependencies of a held job. Returns `waits` if the job is no longer held. */
-  readiness(held: HeldJob, after: JobDependencies, now: number): Readiness {
+  readiness(held: HeldJob, after: JobDependencies, now: number): DependencyReadiness {
     const { token } = held
     const job = this.#getJob(token)
     if (job === undefined || !this.#heldJobs.has(held)) return 'waits'
-    if (this.#dependencyWaits.get(token, job.seq) === undefined) this.#dependencyWaits.add(token, job.seq, after, now)
-    return this.#dependencyWaits.check(token)
+    if (this.#dependencies.get(token, job.seq) === undefined) this.#dependencies.add(token, job.seq, after, now)
+    return this.#dependencies.check(token)
   }
 
   /** Requeues a held job so that it waits for its dependencies. Returns false if it is no longer held. */
   defer(held: HeldJob, now: number): boolean {
     const job = this.#getJob(held.token)
-    const wait = job && this.#dependencyWaits.get(held.token, job.seq)
+    const wait = job && this.#dependencies.get(held.token, job.seq)
     if (job === undefined || wait === undefined || !this.#releaseHeldJob(held)) return false
     this.#enqueueDependent(toWaitingRow(held.token, held.attempt, held.losses), job, wait, now)
     return true
   }
 
   #getWait(token: string): DependencyWait | undefined {
-    return this.#dependencyWaits.get(token, this.#getJob(token)?.seq ?? 0)
+    return this.#dependencies.get(token, this.#getJob(token)?.seq ?? 0)
   }
 
   /** Queues a job that has dependencies. The job is delayed if it still has to wait for them, and ready otherwise. */
   #enqueueDependent(row: WaitingRow, job: StoredJob, wait: DependencyWait, now: number): void {
     const [token] = row
     const isOver =
-      wait.expiresAt <= now ||
-      (this.#dependencyWaits.check(token) !== 'waits' && !this.#isBlockedByCancelled(token, wait))
+      wait.expiresAt <= now || (this.#dependencies.check(token) !== 'waits' && !this.#isBlockedByCancelled(token, wait))
     const delayMs = isOver ? 0 : Math.min(recheckDelayMs(now - wait.since), Math.ceil(wait.expiresAt - now))
-    if (!isOver) this.#dependencyWaits.put(token, { ...wait, due: now + delayMs })
+    if (!isOver) this.#dependencies.put(token, { ...wait, due: now + delayMs })
     this.#enqueue(row, job, delayMs, now)
   }
 
   /** Makes a job ready if it is delayed only because of its dependencies. */
   #wakeDependent(token: string): void {
     const job = this.#getJob(token)
-    const wait = job && this.#dependencyWaits.get(token, job.seq)
+    const wait = job && this.#dependencies.get(token, job.seq)
     const row = wait && this.#table.get(['later', wait.due, wait.seq])
     if (job === undefined || wait === undefined || row === undefined || this.#isBlockedByCancelled(token, wait)) return
     this.#table.remove(['later', wait.due, wait.seq])
@@ -494,8 +493,8 @@ export class EmbeddedJobStore {
 
   /** Passes a job's final outcome to the jobs that wait for it. */
   #notifyDependents(token: string, outcome: Uint8Array): void {
-    this.#dependencyWaits.remove(token)
-    for (const waiter of this.#dependencyWaits.propagateOutcome(token, isSuccess(outcome))) this.#wakeDependent(waiter)
+    this.#dependencies.remove(token)
+    for (const waiter of this.#dependencies.propagateOutcome(token, isSuccess(outcome))) this.#wakeDependent(waiter)
   }
 
   #dependencyStatus(token: string): DependencyStatus {
@@ -507,7 +506,7 @@ export class EmbeddedJobStore {
 
   // ---- counts
 
-  depths(): Depth[] {
+  depths(): QueueDepth[] {
     return this.#counts.depths()
   }
 
@@ -517,7 +516,7 @@ export class EmbeddedJobStore {
     for (let head = this.firstReady(service); head !== undefined; head = this.firstReady(service, head.rank + 1)) {
       const job = this.#getJob(head.token)
       if (job === undefined) break
-      heads.push(this.#dependencyWaits.get(head.token, job.seq)?.due || (job.due ?? job.bytes))
+      heads.push(this.#dependencies.get(head.token, job.seq)?.due || (job.due ?? job.bytes))
     }
     return heads
   }
@@ -532,7 +531,7 @@ export class EmbeddedJobStore {
       const [, dueAt, seq] = key
       const [token] = value
       const service = this.#getJob(token)?.service
-      if (service === undefined || this.#dependencyWaits.get(token, seq) !== undefined) continue
+      if (service === undefined || this.#dependencies.get(token, seq) !== undefined) continue
       const known = overdue.get(service)
       if (known === undefined) overdue.set(service, { count: 1, dueAt })
       else known.count++
@@ -583,7 +582,7 @@ export class EmbeddedJobStore {
   }
 
   /** Unregisters a process, and requeues the jobs that it held. */
-  removeProcess(process: string, counting: Counting, now: number): void {
+  removeProcess(process: string, counting: AttemptCounting, now: number): void {
     this.#table.remove(['life', process])
     const orphaned = this.#heldJobs.removeProcess(process)
     const quarantined = orphaned.filter(({ hasStarted, losses }) => hasStarted && losses >= quarantineThreshold)
@@ -592,7 +591,8 @@ export class EmbeddedJobStore {
       let job = this.#getJob(token)
       if (job === undefined) continue
       const losses = counting === 'counted' && hasStarted ? before + 1 : before
-      if (losses > before && losses >= quarantineThreshold) job = this.#setRankTier(token, batch === lastBatch ? 1 : 2)
+      if (losses > before && losses >= quarantineThreshold)
+        job = this.#setQuarantineTier(token, batch === lastBatch ? 1 : 2)
       this.#counts.change(job.service, JobState.held, -1)
       this.#enqueue(toWaitingRow(token, Math.max(firstAttempt, nextAttempt(attempt, counting)), losses), job, 0, now)
     }
@@ -610,7 +610,7 @@ export class EmbeddedJobStore {
     this.queuedJobNames.clear()
     this.#counts.beginTransaction()
     this.#heldJobs.beginTransaction()
-    this.#dependencyWaits.beginTransaction()
+    this.#dependencies.beginTransaction()
     // The expiry table goes last, because removing expired outcomes changes entries in the other tables.
     this.#expiries.beginTransaction(now)
   }
@@ -651,7 +651,7 @@ export class EmbeddedJobStore {
   }
 
   #getStoredDueTime(token: string, { seq, due: lastDue }: StoredJob): number | undefined {
-    const dues = [lastDue, this.#dependencyWaits.get(token, seq)?.due]
+    const dues = [lastDue, this.#dependencies.get(token, seq)?.due]
     return dues.find((due) => due !== undefined && this.#table.has(['later', due, seq]))
   }
 
@@ -667,7 +667,7 @@ export class EmbeddedJobStore {
    * Moves a job into quarantine (tier 1 or 2) or out of it (tier 0) by changing its rank; see {@link quarantineRank}.
    * The job must not be ready, because a ready job's table key contains its rank.
    */
-  #setRankTier(token: string, tier: 0 | 1 | 2): StoredJob {
+  #setQuarantineTier(token: string, tier: 0 | 1 | 2): StoredJob {
     const [service, rank, ...rest] = this.#table.get(['job', token]) as JobRow
     return this.#putJobRow(token, [service, (rank % quarantineRank) + tier * quarantineRank, ...rest])
   }
@@ -675,7 +675,7 @@ export class EmbeddedJobStore {
   #enqueue(row: WaitingRow, job: StoredJob, delayMs: number, now: number): void {
     const [token, , losses = 0] = row
     const { service, rank, seq } =
-      job.rank >= quarantineRank && losses < quarantineThreshold ? this.#setRankTier(token, 0) : job
+      job.rank >= quarantineRank && losses < quarantineThreshold ? this.#setQuarantineTier(token, 0) : job
     if (delayMs > 0) this.#table.put(['later', now + delayMs, seq], row)
     else this.#table.put(['ready', service, rank, seq], row)
     this.#counts.change(service, delayMs > 0 ? JobState.later : JobState.ready, 1)
@@ -701,12 +701,12 @@ export class EmbeddedJobStore {
   #storeFinalOutcome(token: string, outcome: Uint8Array, expiresAt: number): void {
     this.#table.put(['job', token], [outcome])
     this.#expiries.addOutcome(token, expiresAt)
-    if (this.#dependencyWaits.isUsed) this.#notifyDependents(token, outcome)
+    if (this.#dependencies.hasDependentJobs) this.#notifyDependents(token, outcome)
   }
 
   #removeOutcome(token: string): void {
     // Pass the outcome to dependent jobs before removing it, because a worker on an earlier release doesn't do so.
-    const known = this.#dependencyWaits.isUsed ? this.#getJobOrOutcome(token) : undefined
+    const known = this.#dependencies.hasDependentJobs ? this.#getJobOrOutcome(token) : undefined
     if (known !== undefined && 'outcome' in known) this.#notifyDependents(token, known.outcome)
     this.#table.remove(['job', token])
   }

@@ -1,7 +1,7 @@
 import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { nextAttempt } from '../attempts.js'
-import type { CancelListener, Counting, Delivery, EngineConsumer, JobControls } from '../engine.js'
+import type { CancelListener, AttemptCounting, Delivery, EngineConsumer, JobControls } from '../engine.js'
 import type { HeldJob } from './held-table.js'
 import type { EmbeddedJobStore } from './job-store.js'
 import { toNoticeName } from './notices.js'
@@ -9,15 +9,15 @@ import { RateLimiter } from '../rate-limiter.js'
 import { quarantineThreshold, quarantineRank, QuarantineSlot } from '../quarantine.js'
 import type { RecordTable } from './record-table.js'
 import {
-  getLastStart,
+  getLastJobStartTime,
   limitsRecordName,
   pausesRecordName,
   rateRecordName,
   createRateRecord,
   JobControlReader,
-  controlsPollMs,
+  controlsPollIntervalMs,
 } from '../job-controls.js'
-import type { WriteOperation, Writer } from './writer.js'
+import type { WriteOperation, BatchWriter } from './writer.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -63,7 +63,7 @@ export type HeldJobOperation<T> = (held: HeldJob, ...args: Parameters<WriteOpera
 export interface LocalConsumersDeps {
   readonly jobStore: EmbeddedJobStore
   readonly records: RecordTable
-  readonly writer: Writer
+  readonly writer: BatchWriter
   /** The ID of this process. */
   readonly process: string
   readonly clock: Clock
@@ -93,7 +93,7 @@ export class LocalConsumers {
   readonly #quarantineCandidates = new Set<LocalConsumer>()
   readonly #quarantineSlot: QuarantineSlot<LocalDelivery>
   /** The consumer that is currently claiming a quarantined job, if any. */
-  #quarantineClaimer: LocalConsumer | undefined
+  #quarantineConsumer: LocalConsumer | undefined
   #lastId = 0
   #isClosing = false
   /** When the poll timer fires, on the monotonic clock. */
@@ -153,7 +153,7 @@ export class LocalConsumers {
    * Requeues the jobs that this process holds but hasn't started. Must run in the transaction that unregisters this
    * process.
    */
-  requeueParked(now: number): void {
+  requeueUnstartedJobs(now: number): void {
     for (const { held } of this.#parkedJobs) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
 
@@ -208,11 +208,11 @@ export class LocalConsumers {
         this.#quarantineCandidates.delete(consumer)
         continue
       }
-      const waitMs = this.#nextAllowedStart(consumer, now) - now
-      if (waitMs > 0) this.#postponePoll(consumer, Math.min(Math.ceil(waitMs), controlsPollMs))
+      const waitMs = this.#getNextStartTime(consumer, now) - now
+      if (waitMs > 0) this.#postponePoll(consumer, Math.min(Math.ceil(waitMs), controlsPollIntervalMs))
       else if (first.rank < quarantineRank) void this.#claimJobs(consumer)
     }
-    const next = this.#nextQuarantineClaimer(now)
+    const next = this.#pickQuarantineConsumer(now)
     if (next !== undefined && canClaim(next)) void this.#claimJobs(next)
   }
 
@@ -220,15 +220,15 @@ export class LocalConsumers {
    * Returns the consumer that may claim a quarantined job now, if any. Quarantined jobs are claimed one at a time, in
    * queue order across all job names.
    */
-  #nextQuarantineClaimer(now: number): LocalConsumer | undefined {
-    if (!this.#quarantineSlot.isFree || this.#quarantineClaimer !== undefined) return undefined
+  #pickQuarantineConsumer(now: number): LocalConsumer | undefined {
+    if (!this.#quarantineSlot.isFree || this.#quarantineConsumer !== undefined) return undefined
     let next: { consumer: LocalConsumer; rank: number; seq: number } | undefined
     for (const consumer of this.#quarantineCandidates) {
       if (consumer.freeSlots <= 0) continue
       const first = this.#deps.jobStore.firstReady(consumer.service, quarantineRank)
       if (first === undefined) this.#quarantineCandidates.delete(consumer)
       else if (next !== undefined && (first.rank - next.rank || first.seq - next.seq) >= 0) continue
-      else if (this.#nextAllowedStart(consumer, now) <= now) next = { consumer, ...first }
+      else if (this.#getNextStartTime(consumer, now) <= now) next = { consumer, ...first }
     }
     return next?.consumer
   }
@@ -253,7 +253,7 @@ export class LocalConsumers {
   }
 
   /** Returns when the rate limit lets a consumer claim its next job, or Infinity if it can't claim any for now. */
-  #nextAllowedStart(consumer: LocalConsumer, now: number): number {
+  #getNextStartTime(consumer: LocalConsumer, now: number): number {
     const { service, rateLimiter } = consumer
     const { paused, limits } = this.rules()
     const perSecond = limits.get(service)
@@ -262,7 +262,7 @@ export class LocalConsumers {
     // A rate-limited consumer claims no more jobs while it holds one that hasn't started. Otherwise, its held jobs
     // would all start in a burst when slots free up.
     for (const parked of this.#parkedJobs) if (parked.consumer === consumer) return Infinity
-    return rateLimiter.nextStartAt(getLastStart(this.#deps.records.get(rateRecordName(service))), perSecond, now)
+    return rateLimiter.nextStartAt(getLastJobStartTime(this.#deps.records.get(rateRecordName(service))), perSecond, now)
   }
 
   async #claimJobs(consumer: LocalConsumer): Promise<void> {
@@ -279,7 +279,7 @@ export class LocalConsumers {
         hasPermit = perSecond !== undefined
         if (paused.has(consumer.service)) return []
         if (perSecond !== undefined) return this.#claimRateLimited(consumer, perSecond, now)
-        return this.#claimUpTo(consumer, consumer.freeSlots, now)
+        return this.#claimJobsUpToLimit(consumer, consumer.freeSlots, now)
       })
       .catch((error: unknown) => {
         log('%O', error)
@@ -293,16 +293,16 @@ export class LocalConsumers {
     // `needsAnotherClaim` instead of starting a concurrent claim.
     consumer.isClaiming = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
-    if (this.#quarantineClaimer === consumer) this.#quarantineClaimer = undefined
+    if (this.#quarantineConsumer === consumer) this.#quarantineConsumer = undefined
     if (taken === undefined) this.#postponePoll(consumer, retryDelayMs)
     else if (consumer.needsAnotherClaim && !consumer.isStopped) void this.#claimJobs(consumer)
     else this.#poll([consumer])
   }
 
-  #claimUpTo(consumer: LocalConsumer, limit: number, now: number): HeldJob[] {
+  #claimJobsUpToLimit(consumer: LocalConsumer, limit: number, now: number): HeldJob[] {
     const { jobStore, process } = this.#deps
-    if (this.#nextQuarantineClaimer(now) !== consumer) return jobStore.take(consumer.service, process, limit)
-    this.#quarantineClaimer = consumer
+    if (this.#pickQuarantineConsumer(now) !== consumer) return jobStore.take(consumer.service, process, limit)
+    this.#quarantineConsumer = consumer
     const taken = jobStore.takeQuarantined(consumer.service, process)
     return limit === taken.length
       ? taken
@@ -326,10 +326,14 @@ export class LocalConsumers {
   #claimRateLimited(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
     const { records } = this.#deps
     const { service, rateLimiter, freeSlots } = consumer
-    if (this.#nextAllowedStart(consumer, now) > now) return []
+    if (this.#getNextStartTime(consumer, now) > now) return []
     const rate = records.get(rateRecordName(service))
-    const lastStart = getLastStart(rate)
-    const taken = this.#claimUpTo(consumer, rateLimiter.availablePermits(lastStart, perSecond, now, freeSlots), now)
+    const lastStart = getLastJobStartTime(rate)
+    const taken = this.#claimJobsUpToLimit(
+      consumer,
+      rateLimiter.availablePermits(lastStart, perSecond, now, freeSlots),
+      now,
+    )
     if (taken.length > 0)
       records.replace(
         createRateRecord(service, rate, rateLimiter.consumePermits(lastStart, perSecond, now, taken.length)),
@@ -395,7 +399,7 @@ export class LocalConsumers {
     return this.#heldJobs.get(id)?.held
   }
 
-  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+  requeue(delivery: Delivery, delayMs: number, counting: AttemptCounting): Promise<void> {
     return this.settle(delivery, (held, jobStore, now) => {
       jobStore.requeue(held, nextAttempt(held.attempt, counting), delayMs, now)
     })
@@ -431,7 +435,7 @@ export class LocalConsumers {
     delivery.hasPermit = false
     await writer.write(() => {
       const rate = records.get(rateRecordName(service))
-      const lastStart = consumer.rateLimiter.refund(getLastStart(rate))
+      const lastStart = consumer.rateLimiter.refund(getLastJobStartTime(rate))
       if (lastStart !== undefined) records.replace(createRateRecord(service, rate, lastStart))
     })
   }

@@ -39,7 +39,7 @@ export class LocalLocks {
     const requester = { process, id: ++this.#lastId }
     const ticket = await write((_, now, notices) => {
       const given = table.request(name, requester)
-      addNotice(notices, table.grantNext(name, now))
+      addGrantNotice(notices, table.grantNext(name, now))
       return given
     })
     const release = (): Promise<void> => this.#release(name, requester, ticket)
@@ -78,19 +78,19 @@ export class LocalLocks {
   }
 
   /** Hands off the locks of processes that are gone to the next waiters. Must run inside a transaction. */
-  handOffOrphans(now: number, notices: Set<string>): void {
+  handOffOrphanedLocks(now: number, notices: Set<string>): void {
     const { table } = this.#deps
-    for (const name of table.findOrphanedLocks()) addNotice(notices, table.grantNext(name, now))
+    for (const name of table.findOrphanedLocks()) addGrantNotice(notices, table.grantNext(name, now))
   }
 
   /**
    * Hands off any locks whose holders are gone, in a new transaction. Such locks remain if a release without lock
    * support cleaned up after the dead process.
    */
-  async checkOrphans(): Promise<void> {
+  async checkOrphanedLocks(): Promise<void> {
     const { table, read, write } = this.#deps
     if (read(() => table.findOrphanedLocks()).length > 0)
-      await write((_, now, notices) => this.handOffOrphans(now, notices))
+      await write((_, now, notices) => this.handOffOrphanedLocks(now, notices))
   }
 
   /**
@@ -100,12 +100,13 @@ export class LocalLocks {
   #release(name: string, requester: LockRequester, ticket: number): Promise<void> {
     const { table, clock, write, isClosed } = this.#deps
     const release = async (): Promise<void> => {
-      if (!isClosed()) await write((_, now, notices) => addNotice(notices, table.release(name, requester, ticket, now)))
+      if (!isClosed())
+        await write((_, now, notices) => addGrantNotice(notices, table.release(name, requester, ticket, now)))
     }
     return retry(release, { timers: clock, delayMs: retryDelayMs, onError: () => undefined })
   }
 }
 
-function addNotice(notices: Set<string>, requester: LockRequester | undefined): void {
+function addGrantNotice(notices: Set<string>, requester: LockRequester | undefined): void {
   if (requester !== undefined) notices.add(`lock ${requester.process} ${requester.id}`)
 }

@@ -29,7 +29,7 @@ export class LocalStores implements Required<EngineStores> {
    * The number of items with a TTL that were written since the sweep last removed a page of expired items. The next
    * page is that much larger, so that writers can't outrun the sweep.
    */
-  #expiringWrites = 0
+  #ttlWritesSinceSweep = 0
   #isSweeping = false
   #isClosed = false
 
@@ -78,7 +78,7 @@ export class LocalStores implements Required<EngineStores> {
 
   #change(store: string, key: string, change: ItemChange, now: number): ItemResult {
     const expiresAt = change.value?.expiresAt ?? Infinity
-    if (expiresAt !== Infinity) this.#expiringWrites++
+    if (expiresAt !== Infinity) this.#ttlWritesSinceSweep++
     this.#scheduleSweep(expiresAt)
     return this.#deps.table.change(store, key, change, now)
   }
@@ -101,13 +101,13 @@ export class LocalStores implements Required<EngineStores> {
     this.#scheduledExpiry = Infinity
     if (this.#isSweeping) return this.#scheduleSweep(startedAt)
     this.#isSweeping = true
-    this.#expiringWrites = 0
+    this.#ttlWritesSinceSweep = 0
     try {
       // Always use a transaction, because a plain read would miss items that are being committed.
       for (let hasMore = true; hasMore;) {
         hasMore = await write((now) => {
-          table.sweep(now, this.#expiringWrites)
-          this.#expiringWrites = 0
+          table.sweep(now, this.#ttlWritesSinceSweep)
+          this.#ttlWritesSinceSweep = 0
           return table.firstExpiry() <= Math.min(now, startedAt)
         })
       }

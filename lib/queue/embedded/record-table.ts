@@ -29,10 +29,10 @@ export class RecordTable {
   /** Implements {@link EngineRecords.changes}. The `mark` cursor is the last revision number. */
   changes(mark: string | undefined): RecordChanges {
     const last = this.#table.get(['records']) ?? 0
-    return { mark: String(last), names: mark === undefined ? undefined : this.#changedBetween(Number(mark), last) }
+    return { mark: String(last), names: mark === undefined ? undefined : this.#listChangedNames(Number(mark), last) }
   }
 
-  #changedBetween(seen: number, last: number): string[] | undefined {
+  #listChangedNames(seen: number, last: number): string[] | undefined {
     if (seen > last) return undefined
     const names = new Set<string>()
     for (let revision = seen + 1; revision <= last; revision++) {

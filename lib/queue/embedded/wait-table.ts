@@ -9,7 +9,7 @@
  * Earlier releases ignore these entries. A waiting job is therefore also stored as a delayed job, whose dependencies
  * are checked each time its delay ends.
  */
-import type { JobDependencies, Readiness } from '../engine.js'
+import type { JobDependencies, DependencyReadiness } from '../engine.js'
 import type { DependencyStatus } from '../dependencies.js'
 import type { TypedTable } from './table.js'
 
@@ -30,24 +30,24 @@ export interface DependencyWait {
   readonly failed: string
 }
 
-export class WaitTable {
+export class DependencyTable {
   readonly #table: TypedTable
-  readonly #dependencyStatus: (token: string) => DependencyStatus
+  readonly #getDependencyStatus: (token: string) => DependencyStatus
   /** Caches whether any job has dependencies. Undefined until the current transaction has checked. */
-  #isUsed: boolean | undefined
+  #hasDependentJobs: boolean | undefined
 
   constructor(table: TypedTable, dependencyStatus: (token: string) => DependencyStatus) {
     this.#table = table
-    this.#dependencyStatus = dependencyStatus
+    this.#getDependencyStatus = dependencyStatus
   }
 
   beginTransaction(): void {
-    this.#isUsed = undefined
+    this.#hasDependentJobs = undefined
   }
 
   /** Whether any job has dependencies. If none does, callers can skip a dependency lookup for each job. */
-  get isUsed(): boolean {
-    return (this.#isUsed ??= this.#table.all(['wait'], 1).length > 0)
+  get hasDependentJobs(): boolean {
+    return (this.#hasDependentJobs ??= this.#table.all(['wait'], 1).length > 0)
   }
 
   /** Returns a job's wait state, or undefined if the job has no dependencies or was stored by an earlier release. */
@@ -58,7 +58,7 @@ export class WaitTable {
 
   put(token: string, { seq, expiresAt, since, due, failed }: DependencyWait): void {
     this.#table.put(['wait', token], [rowFormatVersion, seq, expiresAt, since, due, failed])
-    this.#isUsed = true
+    this.#hasDependentJobs = true
   }
 
   /** Links a job to each of its dependencies that has no final outcome yet. */
@@ -66,7 +66,7 @@ export class WaitTable {
     this.remove(token)
     let failed = ''
     for (const dependency of tokens) {
-      const status = dependency === token ? 'done' : this.#dependencyStatus(dependency)
+      const status = dependency === token ? 'done' : this.#getDependencyStatus(dependency)
       if (status === 'failed') failed ||= dependency
       if (status !== 'open' && status !== 'dead') continue
       this.#table.put(['needs', token, dependency], true)
@@ -93,10 +93,10 @@ export class WaitTable {
    * Checks whether a job's dependencies have succeeded. It also records the outcomes of dependencies that finished on
    * an earlier release, which doesn't update dependent jobs.
    */
-  check(token: string): Readiness {
-    let readiness: Readiness = 'ready'
+  check(token: string): DependencyReadiness {
+    let readiness: DependencyReadiness = 'ready'
     for (const dependency of this.#pendingDependencies(token)) {
-      const status = this.#dependencyStatus(dependency)
+      const status = this.#getDependencyStatus(dependency)
       if (status === 'dead') readiness = { failed: dependency }
       else if (status !== 'open') this.#applyOutcome(token, dependency, status !== 'failed')
       else if (readiness === 'ready') readiness = 'waits'

@@ -12,7 +12,7 @@ const log = createDebug('telepathine:queue')
  */
 export type WriteOperation<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
 
-export interface Transactions {
+export interface TransactionRunner {
   /** Runs a function in a transaction. Resolves when its changes are on disk. */
   transaction(act: () => void): Promise<unknown>
   /** Unix time in milliseconds. */
@@ -42,8 +42,8 @@ interface PendingWrite {
  * iteration, or while a transaction is running, share the next transaction, because a disk sync takes as long for one
  * operation as for a thousand.
  */
-export class Writer {
-  readonly #transactions: Transactions
+export class BatchWriter {
+  readonly #transactionRunner: TransactionRunner
   readonly #jobStore: EmbeddedJobStore
   readonly #notify: (notices: ReadonlySet<string>) => void
   #writes: PendingWrite[] = []
@@ -53,8 +53,12 @@ export class Writer {
   #closedError: TelepathineError | undefined
 
   /** @param notify called with each transaction's notices, after its operations have resolved */
-  constructor(transactions: Transactions, jobStore: EmbeddedJobStore, notify: (notices: ReadonlySet<string>) => void) {
-    this.#transactions = transactions
+  constructor(
+    transactions: TransactionRunner,
+    jobStore: EmbeddedJobStore,
+    notify: (notices: ReadonlySet<string>) => void,
+  ) {
+    this.#transactionRunner = transactions
     this.#jobStore = jobStore
     this.#notify = notify
   }
@@ -88,7 +92,9 @@ export class Writer {
         hasThrown: false,
         result: undefined,
       })
-      this.#writeLoop ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
+      this.#writeLoop ??= new Promise((written) =>
+        this.#transactionRunner.soon(() => void this.#writeAll().then(written)),
+      )
     })
   }
 
@@ -106,7 +112,7 @@ export class Writer {
       }
       if (notices.size > 0) this.#notify(notices)
       // Yield so that the callers that were just resumed can add their next operations to the next transaction.
-      await new Promise<void>((resolve) => this.#transactions.soon(resolve))
+      await new Promise<void>((resolve) => this.#transactionRunner.soon(resolve))
     }
     this.#writeLoop = undefined
   }
@@ -115,8 +121,8 @@ export class Writer {
   async #transact(writes: readonly PendingWrite[], notices: Set<string>): Promise<TelepathineError | undefined> {
     if (this.#closedError !== undefined) return this.#closedError
     try {
-      await this.#transactions.transaction(() => {
-        const now = this.#transactions.wall()
+      await this.#transactionRunner.transaction(() => {
+        const now = this.#transactionRunner.wall()
         notices.clear()
         this.#jobStore.beginTransaction(now)
         for (const operation of writes) runOperation(operation, this.#jobStore, now, notices)

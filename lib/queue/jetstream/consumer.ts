@@ -3,7 +3,7 @@ import { deferred, raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { EngineRecords, JobControls } from '../engine.js'
 import { maxReserveAheadMs, RateLimiter, catchUpMs } from '../rate-limiter.js'
-import { getLastStart, rateRecordName, createRateRecord } from '../job-controls.js'
+import { getLastJobStartTime, rateRecordName, createRateRecord } from '../job-controls.js'
 import { Puller, type PullerDeps } from './puller.js'
 import { RecheckThrottle } from './recheck-throttle.js'
 import type { StreamJobControls } from './job-controls.js'
@@ -55,10 +55,10 @@ export class StreamConsumer {
   /** The IDs of deliveries that have been received, but not yet passed to the dispatcher or requeued. */
   readonly #undeliveredIds = new Set<number>()
   /** The IDs of deliveries that have been passed to the dispatcher and are waiting for a slot. */
-  readonly #parkedIds = new Set<number>()
-  readonly #unwatch: () => void
+  readonly #idsAwaitingSlot = new Set<number>()
+  readonly #unwatchControls: () => void
   /** The current rate limit in jobs per second: 0 while paused, and Infinity if there is no limit. */
-  #perSecond: number
+  #jobsPerSecond: number
   /**
    * How many extra jobs to pull under a rate limit. It counts the consecutive jobs that were requeued or dropped
    * without needing a permit, such as delayed jobs, so that a long run of them is skipped quickly.
@@ -72,14 +72,14 @@ export class StreamConsumer {
 
   constructor(deps: StreamConsumerDeps, rules: JobControls, slots: number) {
     this.#deps = deps
-    this.#perSecond = this.#getJobsPerSecond(rules)
+    this.#jobsPerSecond = this.#getJobsPerSecond(rules)
     this.#puller = new Puller({ ...deps.pull, getLimit: () => this.#pullLimit() }, slots)
-    this.#unwatch = deps.rules.watch((latest) => this.#applyControls(latest))
+    this.#unwatchControls = deps.rules.watch((latest) => this.#applyControls(latest))
   }
 
   /** Whether jobs may start without calling {@link StreamConsumer.admit}, because there is no pause or rate limit. */
   get isUnrestricted(): boolean {
-    return this.#perSecond === Infinity && this.#deps.rules.cached !== undefined
+    return this.#jobsPerSecond === Infinity && this.#deps.rules.cached !== undefined
   }
 
   get isStopped(): boolean {
@@ -94,7 +94,7 @@ export class StreamConsumer {
   async admit(id: number, park: () => void): Promise<AdmissionResult> {
     await this.#deps.rules.current()
     this.#extraPullCount = 0
-    if (this.#perSecond === Infinity) return 'free'
+    if (this.#jobsPerSecond === Infinity) return 'free'
     if (this.#isStopped || this.#permitQueue.size >= this.#maxPermitWaiters())
       return this.#pullsCancelled.then(() => 'back')
     return new Promise((admit) => {
@@ -106,7 +106,7 @@ export class StreamConsumer {
   /** Called when a job is passed to the dispatcher. */
   onDelivered(id: number): void {
     this.#undeliveredIds.delete(id)
-    if (this.#perSecond !== Infinity) this.#puller.refill()
+    if (this.#jobsPerSecond !== Infinity) this.#puller.refill()
   }
 
   /**
@@ -114,12 +114,12 @@ export class StreamConsumer {
    * jobs would otherwise start in a burst when slots free up.
    */
   onParked(id: number): void {
-    this.#parkedIds.add(id)
+    this.#idsAwaitingSlot.add(id)
   }
 
   /** Called when a job that was waiting for a slot starts. */
   onStarted(id: number): void {
-    if (this.#parkedIds.delete(id)) this.#puller.refill()
+    if (this.#idsAwaitingSlot.delete(id)) this.#puller.refill()
   }
 
   /** Whether the current pause state and rate limit still allow a job that was waiting for a slot to start. */
@@ -135,7 +135,7 @@ export class StreamConsumer {
    */
   onReleased(id: number, reachedAdmission: boolean): void {
     if (this.#undeliveredIds.delete(id) && !reachedAdmission) this.#extraPullCount++
-    this.#parkedIds.delete(id)
+    this.#idsAwaitingSlot.delete(id)
     this.#permitQueue.get(id)?.admit('back')
     this.#permitQueue.delete(id)
     this.#puller.releaseSlot()
@@ -145,7 +145,7 @@ export class StreamConsumer {
   async refund(): Promise<void> {
     const { records, service } = this.#deps
     const rate = await records.get(rateRecordName(service))
-    const lastStart = this.#rateLimiter.refund(getLastStart(rate))
+    const lastStart = this.#rateLimiter.refund(getLastJobStartTime(rate))
     if (lastStart !== undefined) await records.replace(createRateRecord(service, rate, lastStart), [])
     this.#interruptSleep?.()
   }
@@ -156,7 +156,7 @@ export class StreamConsumer {
 
   async stop(): Promise<void> {
     this.#isStopped = true
-    this.#unwatch()
+    this.#unwatchControls()
     this.#pullsCancelled = this.#puller.stop().then(() => this.#deps.flush())
     this.#interruptSleep?.()
     await this.#pullsCancelled
@@ -167,24 +167,24 @@ export class StreamConsumer {
   }
 
   #applyControls(rules: JobControls): void {
-    const before = this.#perSecond
-    this.#perSecond = this.#getJobsPerSecond(rules)
-    if (this.#perSecond >= before) this.#puller.refill()
+    const before = this.#jobsPerSecond
+    this.#jobsPerSecond = this.#getJobsPerSecond(rules)
+    if (this.#jobsPerSecond >= before) this.#puller.refill()
     else this.#pullsCancelled = this.#puller.cancelRequests(() => this.#deps.flush())
-    if (this.#perSecond !== before) this.#interruptSleep?.()
+    if (this.#jobsPerSecond !== before) this.#interruptSleep?.()
   }
 
   /** The maximum number of jobs that can wait for a permit in this consumer. */
   #maxPermitWaiters(): number {
-    return Math.ceil((this.#perSecond * catchUpMs) / 1_000)
+    return Math.ceil((this.#jobsPerSecond * catchUpMs) / 1_000)
   }
 
   #pullLimit(): number {
     // Don't pull until the pause state and rate limit are known. A job that was pulled and then had to be requeued
     // would show up as running in the job counts.
     if (this.#deps.rules.cached === undefined) return 0
-    if (this.#perSecond === Infinity) return Infinity
-    if (this.#perSecond === 0 || this.#parkedIds.size > 0) return 0
+    if (this.#jobsPerSecond === Infinity) return Infinity
+    if (this.#jobsPerSecond === 0 || this.#idsAwaitingSlot.size > 0) return 0
     return (
       this.#maxPermitWaiters() + (this.#permitQueue.size > 0 ? 0 : this.#extraPullCount) - this.#undeliveredIds.size
     )
@@ -213,7 +213,7 @@ export class StreamConsumer {
     if (perSecond === 0) return this.#pullsCancelled.then(() => this.#resolveWaiters(Infinity, 'back'))
     if (perSecond === Infinity) return this.#resolveWaiters(Infinity, 'free')
     const rate = await records.get(rateRecordName(service))
-    const lastStart = getLastStart(rate)
+    const lastStart = getLastJobStartTime(rate)
     const now = Date.now()
     const dueAt = this.#rateLimiter.nextStartAt(lastStart, perSecond, now)
     const [first] = this.#permitQueue.values()

@@ -8,12 +8,12 @@ import { computeAttempt } from '../attempts.js'
 import { encodeDeadLetter } from '../dead-letter.js'
 import type {
   CancelListener,
-  Counting,
+  AttemptCounting,
   Delivery,
   EngineConsumer,
   EngineRecords,
   JobDependencies,
-  Readiness,
+  DependencyReadiness,
 } from '../engine.js'
 import { isSuccess, recheckDelayMs } from '../dependencies.js'
 import { StreamConsumer } from './consumer.js'
@@ -22,8 +22,8 @@ import type { Leases } from './leases.js'
 import { type StreamClient, onlyIfFirst, requestTimeoutMs } from './messages.js'
 import { msToNanos } from './puller.js'
 import type { StreamJobControls } from './job-controls.js'
-import { ackWaitMs, encodeName, type Streams } from './streams.js'
-import type { StreamWaits } from './waits.js'
+import { ackWaitMs, encodeName, type QueueStreams } from './streams.js'
+import type { StreamDependencies } from './waits.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -59,7 +59,7 @@ interface StreamDelivery extends Delivery {
   hasPermit: boolean
   isCancelled: boolean
   /** The result of checking the job's dependencies before it was handed to the dispatcher. */
-  readiness: Readiness | undefined
+  readiness: DependencyReadiness | undefined
   /**
    * Whether the job's saved count of uncounted requeues already includes this delivery. If so, the job doesn't lose an
    * attempt if this process dies before starting it.
@@ -81,11 +81,11 @@ type JobHeaders = Partial<Record<'Due' | 'Keyed' | 'Revived' | 'Waits', string>>
 export interface StreamDeliveriesDeps {
   readonly nc: NatsConnection
   readonly messages: StreamClient
-  readonly streams: Streams
+  readonly streams: QueueStreams
   readonly leases: Leases
   readonly rules: StreamJobControls
   readonly records: EngineRecords
-  readonly waits: StreamWaits
+  readonly waits: StreamDependencies
   /** Looks up the outcome of a finished job or a dead letter. */
   readonly outcome: (token: string) => Promise<Uint8Array | undefined>
 }
@@ -171,13 +171,13 @@ export class StreamDeliveries {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     const { token } = delivery
-    if (!(await this.#isSettled(delivery)))
+    if (!(await this.#shouldSkipOutcome(delivery)))
       await this.#streamClient.publish(['outcome', token], outcome, {}, onlyIfFirst)
     if (!isSuccess(outcome)) await this.#deps.waits.propagateFailure(delivery)
     this.#removeJob(delivery)
   }
 
-  async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
+  async requeue({ id }: Delivery, delayMs: number, counting: AttemptCounting): Promise<void> {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return
     if (delivery.isCancelled) return this.#removeJob(delivery)
@@ -197,7 +197,7 @@ export class StreamDeliveries {
     const { token } = delivery
     const isFinal = async (): Promise<boolean> =>
       (await this.#streamClient.last('outcomes', 'outcome', token)) !== undefined
-    if (!(await this.#isSettled(delivery)) && !(await isFinal())) {
+    if (!(await this.#shouldSkipOutcome(delivery)) && !(await isFinal())) {
       const subject = ['dead', encodeName(delivery.service), delivery.token]
       const headers = { Job: String(delivery.sequence) }
       const sequence = await this.#streamClient.publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
@@ -295,7 +295,7 @@ export class StreamDeliveries {
     if (delivery.isPossibleRedelivery && delivery.countsSaved === undefined) await this.#loadRequeueCounts(delivery)
     const dueAt = Number(headers.Due ?? 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
-    if (headers.Revived !== undefined) await this.#completeRevival(token, Number(headers.Revived))
+    if (headers.Revived !== undefined) await this.#removeOldDeadLetter(token, Number(headers.Revived))
     // Check for an outcome again, because an earlier job with the same idempotency key may have finished just after
     // `add` checked.
     const mayBeDone = headers.Keyed === '1' || headers.Revived !== undefined
@@ -304,7 +304,7 @@ export class StreamDeliveries {
       return this.#removeJob(delivery)
     }
     if (headers.Waits !== undefined && (await this.#requeueIfBlocked(delivery, Number(headers.Waits)))) return
-    if (!consumer.isUnrestricted && !delivery.isCancelled && !(await this.#awaitAdmission(delivery))) return
+    if (!consumer.isUnrestricted && !delivery.isCancelled && !(await this.#waitUntilAllowed(delivery))) return
     if (delivery.isCancelled) return this.#removeJob(delivery)
     const attempt = computeAttempt(delivery.deliveryCount, delivery.uncountedRequeues, delivery.lastFailedAttempt)
     delivery.attempt = attempt
@@ -346,7 +346,7 @@ export class StreamDeliveries {
    * Waits until the pause state and rate limit allow a job to start, or requeues it if they don't. Resolves to whether
    * it may start.
    */
-  async #awaitAdmission(delivery: StreamDelivery): Promise<boolean> {
+  async #waitUntilAllowed(delivery: StreamDelivery): Promise<boolean> {
     const park = (): void =>
       void this.#saveRequeueCounts(delivery, { isParked: true }).catch((error: unknown) => log('%O', error))
     delivery.stage = 'passing'
@@ -385,7 +385,7 @@ export class StreamDeliveries {
     await delivery.consumer.refund()
   }
 
-  async readiness({ id }: Delivery, { tokens }: JobDependencies): Promise<Readiness> {
+  async readiness({ id }: Delivery, { tokens }: JobDependencies): Promise<DependencyReadiness> {
     const delivery = this.#heldJobs.get(id)
     if (delivery === undefined) return 'waits'
     const since = performance.now()
@@ -420,7 +420,7 @@ export class StreamDeliveries {
    * Removes the old dead letter of a retried job, in case `revive` was interrupted before doing so. Otherwise, the dead
    * letter would be treated as the job's outcome.
    */
-  async #completeRevival(token: string, letterSequence: number): Promise<void> {
+  async #removeOldDeadLetter(token: string, letterSequence: number): Promise<void> {
     const letter = await this.#streamClient.last('dead', 'dead', '*', token)
     if (letter?.seq === letterSequence) await this.#streamClient.remove('dead', letterSequence)
   }
@@ -436,7 +436,7 @@ export class StreamDeliveries {
    * possible redelivery that has left the stream or already has an outcome. A second outcome stored alongside a dead
    * letter would remain after the dead letter is retried, and the retried job would be treated as done.
    */
-  async #isSettled(delivery: StreamDelivery): Promise<boolean> {
+  async #shouldSkipOutcome(delivery: StreamDelivery): Promise<boolean> {
     if (delivery.isCancelled || !delivery.isPossibleRedelivery) return delivery.isCancelled
     return !(await this.#isInStream(delivery)) || (await this.#deps.outcome(delivery.token)) !== undefined
   }

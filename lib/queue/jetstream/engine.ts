@@ -52,10 +52,10 @@ import { TelepathineError } from '../../common/errors.js'
 import { decodeDeadLetter } from '../dead-letter.js'
 import type {
   AddResult,
-  Counting,
+  AttemptCounting,
   DeadLetter,
   Delivery,
-  Depth,
+  QueueDepth,
   DiscardResult,
   Engine,
   EngineConsumer,
@@ -86,10 +86,10 @@ import {
   requestTimeoutMs,
 } from './messages.js'
 import { StreamJobControls } from './job-controls.js'
-import { decodeName, encodeName, Streams } from './streams.js'
+import { decodeName, encodeName, QueueStreams } from './streams.js'
 import { parseUrl, withoutCredentials } from './url.js'
 import { StreamValues } from './values.js'
-import { StreamWaits } from './waits.js'
+import { StreamDependencies } from './waits.js'
 
 /**
  * Reconnect indefinitely, even if the server rejects the credentials, because an operator may still be configuring it.
@@ -176,11 +176,11 @@ export class JetStreamEngine implements Engine {
   }
   readonly #nc: NatsConnection
   readonly #streamClient: StreamClient
-  readonly #streams: Streams
+  readonly #streams: QueueStreams
   readonly #leases: Leases
   readonly #staleJobs: StaleJobCleaner
   readonly #jobControls: StreamJobControls
-  readonly #dependencyWaits: StreamWaits
+  readonly #dependencyWaits: StreamDependencies
   readonly #deliveries: StreamDeliveries
   readonly #outcomeListeners = new Set<OutcomeListener>()
   #isClosed = false
@@ -188,7 +188,7 @@ export class JetStreamEngine implements Engine {
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, { name, keepMs }: EngineSettings) {
     this.#nc = nc
     this.#streamClient = new StreamClient(nc, jsm, newHeaders, name)
-    this.#streams = new Streams(nc, jsm, this.#streamClient, keepMs)
+    this.#streams = new QueueStreams(nc, jsm, this.#streamClient, keepMs)
     this.#leases = new Leases(nc, this.#streamClient)
     this.#staleJobs = new StaleJobCleaner(this.#streamClient, this.#streams)
     this.locks = new StreamLocks(nc, this.#streamClient, this.#streams)
@@ -196,7 +196,11 @@ export class JetStreamEngine implements Engine {
     this.values = new StreamValues(this.#streamClient, this.#streams)
     this.#jobControls = new StreamJobControls(nc, this.#streamClient, this.records)
     const isUnfinished = async (token: string): Promise<boolean> => (await this.#findUnfinished(token)) !== undefined
-    this.#dependencyWaits = new StreamWaits({ messages: this.#streamClient, streams: this.#streams, isUnfinished })
+    this.#dependencyWaits = new StreamDependencies({
+      messages: this.#streamClient,
+      streams: this.#streams,
+      isUnfinished,
+    })
     this.#deliveries = new StreamDeliveries({
       nc,
       messages: this.#streamClient,
@@ -277,7 +281,7 @@ export class JetStreamEngine implements Engine {
     return this.#deliveries.finish(delivery, outcome)
   }
 
-  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+  requeue(delivery: Delivery, delayMs: number, counting: AttemptCounting): Promise<void> {
     return this.#deliveries.requeue(delivery, delayMs, counting)
   }
 
@@ -394,7 +398,7 @@ export class JetStreamEngine implements Engine {
     return isUnfinished ? job.data : undefined
   }
 
-  async depths(): Promise<Depth[]> {
+  async depths(): Promise<QueueDepth[]> {
     const [jobs, counters] = await Promise.all([
       this.#streams.listConsumers('jobs'),
       this.#streams.listConsumers('dead'),
@@ -475,7 +479,7 @@ export class JetStreamEngine implements Engine {
    * them. Resolves once the in-memory stream for leases exists again.
    */
   async #onConnect(): Promise<void> {
-    const lastBeforeStart = this.#streams.lastBeforeStart()
+    const lastBeforeStart = this.#streams.getLastSeqBeforeStart()
     this.#deliveries.possibleRedeliveries.onConnect(lastBeforeStart)
     this.#staleJobs.onConnect(lastBeforeStart)
     await lastBeforeStart

@@ -7,7 +7,7 @@ import {
   limitsRecordName,
   pausesRecordName,
   JobControlReader,
-  controlsPollMs,
+  controlsPollIntervalMs,
   storeJobControl,
 } from '../job-controls.js'
 import { type StreamClient, requestTimeoutMs } from './messages.js'
@@ -39,7 +39,7 @@ export class StreamJobControls {
     this.#streamClient = messages
     this.#records = records
     nc.subscribe(messages.subject('rules'), { callback: () => this.invalidate() })
-    this.#stopPolling = every(refSystemTimers, controlsPollMs, () => this.#poll())
+    this.#stopPolling = every(refSystemTimers, controlsPollIntervalMs, () => this.#poll())
   }
 
   /** Reads the pause states and rate limits from the server, bypassing the cache. */

@@ -38,7 +38,7 @@ export class Leases {
   readonly #nc: NatsConnection
   readonly #streamClient: StreamClient
   /** The ID of this process. */
-  readonly #incarnation = randomBytes(9).toString('base64url')
+  readonly #processId = randomBytes(9).toString('base64url')
   readonly #lease = new ChunkedLease()
   /** The NATS subjects of leases whose processes may be gone, each with the timer for its next check. */
   readonly #suspectLeases = new Map<string, NodeJS.Timeout | undefined>()
@@ -51,7 +51,7 @@ export class Leases {
   constructor(nc: NatsConnection, messages: StreamClient) {
     this.#nc = nc
     this.#streamClient = messages
-    const subject = messages.subject('life', this.#incarnation)
+    const subject = messages.subject('life', this.#processId)
     nc.subscribe(subject, { callback: (_, { reply }) => messages.send(reply ?? '', '') })
   }
 
@@ -80,7 +80,7 @@ export class Leases {
 
   /** Republishes the whole lease, because the server may have lost it. */
   republish(): void {
-    this.#lease.republish()
+    this.#lease.markAllChanged()
     this.#schedulePublish()
   }
 
@@ -109,15 +109,15 @@ export class Leases {
 
   #publishLease(): void {
     this.#nextPublishAt = Infinity
-    const subject = this.#streamClient.subject('lease', encodeName(this.#peerName), this.#incarnation)
-    for (const [chunk, text] of this.#lease.changes()) this.#streamClient.send(`${subject}.${chunk}`, text)
+    const subject = this.#streamClient.subject('lease', encodeName(this.#peerName), this.#processId)
+    for (const [chunk, text] of this.#lease.takeChangedChunks()) this.#streamClient.send(`${subject}.${chunk}`, text)
   }
 
   /** Checks whether the owners of the leases that match this subject filter are alive. */
   async #checkLeases(subjects: string): Promise<void> {
     for (const subject of await this.#streamClient.subjects('leases', subjects)) {
       const incarnation = subject.split('.').at(-2) as string
-      if (incarnation === this.#incarnation || this.#suspectLeases.has(subject)) continue
+      if (incarnation === this.#processId || this.#suspectLeases.has(subject)) continue
       this.#suspectLeases.set(subject, undefined)
       void this.#checkLease(subject, incarnation)
     }
@@ -200,12 +200,12 @@ export class ChunkedLease {
   }
 
   /** Marks all chunks as changed, so that they are published again. */
-  republish(): void {
+  markAllChanged(): void {
     for (const chunk of this.#chunks) chunk.isChanged = true
   }
 
   /** Yields the chunks that have changed since the last call, each with one reply subject per line. */
-  *changes(): Generator<[at: number, text: string]> {
+  *takeChangedChunks(): Generator<[at: number, text: string]> {
     for (const [at, chunk] of this.#chunks.entries()) {
       if (!chunk.isChanged) continue
       chunk.isChanged = false

@@ -6,7 +6,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineLock, LockRequest } from '../engine.js'
 import { type StreamClient, emptyBytes } from './messages.js'
-import { encodeName, type Streams } from './streams.js'
+import { encodeName, type QueueStreams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -64,16 +64,16 @@ interface LockSnapshot {
 export class StreamLocks {
   readonly #nc: NatsConnection
   readonly #streamClient: StreamClient
-  readonly #streams: Streams
+  readonly #streams: QueueStreams
   /**
    * For each lock name, a promise that resolves when all of this process's earlier requests for it have finished. This
    * ensures that only one request at a time contacts the server.
    */
-  readonly #localQueues = new Map<string, Promise<unknown>>()
+  readonly #requestQueues = new Map<string, Promise<unknown>>()
   /** The offset of the server's clock from this process's monotonic clock, and when it was measured. */
   #serverTime = { offsetMs: 0, readAt: -Infinity }
 
-  constructor(nc: NatsConnection, messages: StreamClient, streams: Streams) {
+  constructor(nc: NatsConnection, messages: StreamClient, streams: QueueStreams) {
     this.#nc = nc
     this.#streamClient = messages
     this.#streams = streams
@@ -81,12 +81,12 @@ export class StreamLocks {
 
   async lock(request: LockRequest): Promise<EngineLock | undefined> {
     const { name, signal } = request
-    const before = this.#localQueues.get(name)
+    const before = this.#requestQueues.get(name)
     const { promise: left, resolve: leave } = deferred()
     const line = Promise.all([before, left]).then(() => {
-      if (this.#localQueues.get(name) === line) this.#localQueues.delete(name)
+      if (this.#requestQueues.get(name) === line) this.#requestQueues.delete(name)
     })
-    this.#localQueues.set(name, line)
+    this.#requestQueues.set(name, line)
     let lock: HeldLock | undefined
     try {
       if (before !== undefined && !(await resolvesBeforeAbort(before, signal))) return undefined
@@ -99,7 +99,7 @@ export class StreamLocks {
   }
 
   async #acquire({ name, signal, lost }: LockRequest): Promise<HeldLock | undefined> {
-    await this.#streams.ensureOptional('locks')
+    await this.#streams.ensureOptionalStream('locks')
     const subject = this.#streamClient.subject('lock', encodeName(name))
     const holder = randomBytes(12).toString('base64url')
     // Set if the lock changes while it is being read, so that it is read again without waiting.

@@ -51,8 +51,8 @@ const streamKinds = [
 ] as const
 export type StreamKind = (typeof streamKinds)[number]
 /** The streams from which individual messages are removed. */
-const removalKinds = ['jobs', 'dead', 'outcomes'] as const
-type RemovalKind = (typeof removalKinds)[number]
+const deletableStreams = ['jobs', 'dead', 'outcomes'] as const
+type DeletableStream = (typeof deletableStreams)[number]
 
 export interface StoredMessage {
   readonly data: Uint8Array
@@ -103,9 +103,9 @@ export class StreamClient {
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
   readonly #requests: NatsRequests
-  readonly #newHeaders: () => MsgHdrs
+  readonly #createHeaders: () => MsgHdrs
   readonly #queueName: string
-  readonly #reconnectFailure: () => string | undefined
+  readonly #getReconnectFailure: () => string | undefined
   /**
    * The cached headers for {@link onlyIfFirst} writes, which every outcome uses. Creating them each time would be slow,
    * because the NATS client validates every character.
@@ -115,10 +115,10 @@ export class StreamClient {
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, name: string) {
     this.#nc = nc
     this.#jsm = jsm
-    this.#newHeaders = newHeaders
+    this.#createHeaders = newHeaders
     this.#requests = new NatsRequests(nc, requestTimeoutMs)
     this.#queueName = name
-    this.#reconnectFailure = watchReconnects(nc)
+    this.#getReconnectFailure = watchReconnects(nc)
   }
 
   close(): void {
@@ -190,7 +190,7 @@ export class StreamClient {
     const isOutcome = entries.length === 0 && lastSubjectSequence === 0
     if (isOutcome && this.#onlyIfFirstHeaders !== undefined) return this.#onlyIfFirstHeaders
     if (lastSubjectSequence !== undefined) entries.push([expectedSequenceHeader, String(lastSubjectSequence)])
-    const natsHeaders = entries.length === 0 ? undefined : this.#newHeaders()
+    const natsHeaders = entries.length === 0 ? undefined : this.#createHeaders()
     for (const [name, value] of entries) natsHeaders?.set(name, value)
     if (isOutcome) this.#onlyIfFirstHeaders = natsHeaders
     return natsHeaders
@@ -289,13 +289,13 @@ export class StreamClient {
       last: last.seq,
     })
     if (!this.isReplicated) return toCurrent(last)
-    for (let end = last.seq, after = getAfterSequence(last.headers); ;) {
+    for (let end = last.seq, after = getExpectedSequence(last.headers); ;) {
       let found: StoredMsg | undefined
       let before = after
       for (let at = after + 1; at <= end; at = before + 1) {
         const message = await this.next(kind, subject, at)
         if (message === undefined || message.seq > end) break
-        if (getAfterSequence(message.header) === before) found = message
+        if (getExpectedSequence(message.header) === before) found = message
         before = message.seq
       }
       if (found !== undefined) return toCurrent(found)
@@ -303,7 +303,7 @@ export class StreamClient {
       // The stream no longer has the earlier messages, so assume that the last one is valid.
       if (earlier?.seq !== after) return toCurrent(last)
       end = after
-      after = getAfterSequence(earlier.header)
+      after = getExpectedSequence(earlier.header)
     }
   }
 
@@ -314,14 +314,14 @@ export class StreamClient {
    * {@link StreamClient.replayRemovals}. The server's secure erase option would survive a kill, but it makes NATS 2.9
    * miscount the stream and drop other messages.
    */
-  async remove(kind: RemovalKind, seq: number): Promise<boolean> {
+  async remove(kind: DeletableStream, seq: number): Promise<boolean> {
     await this.publish(tombstoneSubjectParts(kind, String(seq)), emptyBytes)
     return this.#deleteMessage(kind, seq)
   }
 
   /** Removes messages that reappeared after the server was killed, provided that their tombstones haven't expired. */
   async replayRemovals(): Promise<void> {
-    for (const kind of removalKinds) {
+    for (const kind of deletableStreams) {
       await forEachInBatches(
         await this.subjects('outcomes', this.subject(...tombstoneSubjectParts(kind, '*'))),
         async (subject) => {
@@ -336,7 +336,7 @@ export class StreamClient {
     }
   }
 
-  #deleteMessage(kind: RemovalKind, seq: number): Promise<boolean> {
+  #deleteMessage(kind: DeletableStream, seq: number): Promise<boolean> {
     return this.withRetry(async () => {
       try {
         return await this.#jsm.streams.deleteMessage(this.streamName(kind), seq, false)
@@ -396,18 +396,18 @@ export class StreamClient {
       () => this.isClosed,
       restores ? this.restoreStreams : undefined,
       ms,
-      this.#reconnectFailure,
+      this.#getReconnectFailure,
     )
   }
 }
 
 /** Returns the subject parts of a tombstone. Tombstones are stored in the outcomes stream, and expire like outcomes. */
-function tombstoneSubjectParts(kind: RemovalKind, seq: string): string[] {
+function tombstoneSubjectParts(kind: DeletableStream, seq: string): string[] {
   return ['fading', `=${kind}`, seq]
 }
 
 /** Returns the sequence number that a compare-and-set write expected to follow; see {@link StreamClient.storeAfter}. */
-export function getAfterSequence(headers: MsgHdrs | undefined): number {
+export function getExpectedSequence(headers: MsgHdrs | undefined): number {
   return Number(headers?.get(afterHeader) || 0)
 }
 

@@ -8,7 +8,7 @@ import { createDebug } from '../../common/debug.js'
 const log = createDebug('telepathine:queue')
 
 /** How late the server may report that a pull request has expired, as a fraction of the request's duration. */
-const expiryMargin = 0.15
+const expiryGraceFraction = 0.15
 /** How long to wait for an inbox subscription to drain. Messages that arrive later are lost. */
 const drainTimeoutMs = 1_000
 /**
@@ -68,7 +68,7 @@ export class Puller {
   /** Free slots, including those for which messages have been requested. */
   #freeSlots: number
   readonly #heartbeatTimer: NodeJS.Timeout
-  #isRequestDue = false
+  #isRequestScheduled = false
   #isRenewing = false
   #pendingCancellations = 0
   #isStopped = false
@@ -130,10 +130,10 @@ export class Puller {
 
   /** Schedules a single request for all slots that are freed in this event loop iteration. */
   #schedulePullRequest(): void {
-    if (this.#isRequestDue) return
-    this.#isRequestDue = true
+    if (this.#isRequestScheduled) return
+    this.#isRequestScheduled = true
     setImmediate(() => {
-      this.#isRequestDue = false
+      this.#isRequestScheduled = false
       this.#sendPullRequest()
     })
   }
@@ -166,7 +166,10 @@ export class Puller {
       subscription: this.#deps.nc.subscribe(subject, { callback: (_, message) => this.#handleMessage(inbox, message) }),
       createdAt: now,
       outstanding: 0,
-      expiryTimer: setTimeout(() => void this.#onInboxExpired(inbox), this.#requestExpiryMs * (1 + expiryMargin)),
+      expiryTimer: setTimeout(
+        () => void this.#onInboxExpired(inbox),
+        this.#requestExpiryMs * (1 + expiryGraceFraction),
+      ),
     }
     this.#inboxes = [...this.#inboxes, inbox]
     return inbox

@@ -2,7 +2,7 @@
  * The interval between dependency checks, as a multiple of a check's duration. This limits the checks to a quarter of a
  * consumer's time.
  */
-const spacingFactor = 4
+const checkIntervalFactor = 4
 /**
  * The cap on the measured duration of one dependency check. A check only takes longer if the server was unavailable or
  * the event loop was blocked, which shouldn't slow down later checks.
@@ -25,7 +25,7 @@ export class RecheckThrottle {
     // Time during which several checks overlap is counted only once.
     const tookMs = Math.min(now - Math.max(since, this.#lastCheckEndedAt), maxCheckDurationMs)
     this.#lastCheckEndedAt = now
-    this.#reservedUntil = Math.max(this.#reservedUntil, now) + tookMs * spacingFactor
+    this.#reservedUntil = Math.max(this.#reservedUntil, now) + tookMs * checkIntervalFactor
     return this.#reservedUntil - now
   }
 }

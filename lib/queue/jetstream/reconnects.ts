@@ -6,7 +6,7 @@ import { describeConnectionError } from '../unreachable.js'
 const maxTrackedServers = 16
 
 /** The client's internal method that resolves a server's name, connects and logs in. */
-interface Dialer {
+interface NatsProtocolInternals {
   _doDial?: (server: { readonly listen: string }) => Promise<void>
 }
 
@@ -21,7 +21,7 @@ interface Dialer {
 export function watchReconnects(nc: NatsConnection): () => string | undefined {
   // Track failures per server, so that a server that is down doesn't hide authentication errors from the others.
   const failures = new Map<string, string>()
-  const { protocol } = nc as { protocol?: Dialer }
+  const { protocol } = nc as { protocol?: NatsProtocolInternals }
   const dial = protocol?._doDial?.bind(protocol)
   if (protocol === undefined || dial === undefined) return () => undefined
   protocol._doDial = async (server) => {

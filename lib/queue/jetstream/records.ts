@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineRecord, NewJob, RecordChanges } from '../engine.js'
-import { getAfterSequence, type StreamClient } from './messages.js'
-import { encodeName, decodeLastToken, type Streams } from './streams.js'
+import { getExpectedSequence, type StreamClient } from './messages.js'
+import { encodeName, decodeLastSegment, type QueueStreams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -12,7 +12,7 @@ const version = 1
  * A record can carry jobs that its writer adds to the queue right after storing it. If they are still pending after
  * this time, the writer is assumed to be gone and other processes add them.
  */
-const abandonedAfterMs = 2_000
+const pendingJobsTimeoutMs = 2_000
 /** Maximum number of records to request concurrently. */
 const maxConcurrentReads = 100
 
@@ -49,7 +49,7 @@ interface CachedRecord {
  */
 export class StreamRecords {
   readonly #streamClient: StreamClient
-  readonly #streams: Streams
+  readonly #streams: QueueStreams
   readonly #addJob: (job: NewJob) => Promise<unknown>
   readonly #cache = new Map<string, CachedRecord>()
   /** The names of the records with embedded jobs that may not have been added to the queue yet. */
@@ -64,7 +64,7 @@ export class StreamRecords {
   #currentRead: Promise<unknown> = Promise.resolve()
   #queuedRead: Promise<void> | undefined
 
-  constructor(messages: StreamClient, streams: Streams, add: (job: NewJob) => Promise<unknown>) {
+  constructor(messages: StreamClient, streams: QueueStreams, add: (job: NewJob) => Promise<unknown>) {
     this.#streamClient = messages
     this.#streams = streams
     this.#addJob = add
@@ -92,7 +92,7 @@ export class StreamRecords {
 
   /** Replaces a record if it has the expected revision. Resolves to the new revision, or to undefined on a conflict. */
   async replace({ name, revision, bytes }: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
-    await this.#streams.ensureOptional('schedules')
+    await this.#streams.ensureOptionalStream('schedules')
     const known = this.#cache.get(name)
     const text = bytes === undefined ? null : Buffer.from(bytes).toString('base64')
     if (known?.seq !== revision || known.message.jobs.length === 0) {
@@ -132,7 +132,7 @@ export class StreamRecords {
     // Rebuild the cache if the server has lost the stream or its latest messages.
     if (created !== this.#streamCreatedAt || last < this.#lastReadSeq)
       this.#resetCache(created, last, await this.#readLatestRecords())
-    await this.#readUpTo(last)
+    await this.#readStreamUpTo(last)
     await Promise.all(
       [...this.#recordsWithPendingJobs].map((name) => this.#addAbandonedJobs(this.#cache.get(name) as CachedRecord)),
     )
@@ -160,7 +160,7 @@ export class StreamRecords {
           const { data, last } = await this.#streamClient.current('schedules', subject)
           if (data === undefined) return
           records.push({
-            name: decodeLastToken(subject),
+            name: decodeLastSegment(subject),
             seq: last,
             message: decodeMessage(data),
             seenAt: performance.now(),
@@ -171,17 +171,17 @@ export class StreamRecords {
     return records
   }
 
-  async #readUpTo(last: number): Promise<void> {
+  async #readStreamUpTo(last: number): Promise<void> {
     const subjects = this.#streamClient.subject('schedule', '*')
     while (this.#lastReadSeq < last) {
       const next = await this.#streamClient.next('schedules', subjects, this.#lastReadSeq + 1)
       if (next === undefined) return
       this.#lastReadSeq = next.seq
-      const name = decodeLastToken(next.subject)
+      const name = decodeLastSegment(next.subject)
       const known = this.#cache.get(name)
       if (known !== undefined && known.seq >= next.seq) continue
       const isValid =
-        known === undefined || !this.#streamClient.isReplicated || getAfterSequence(next.header) === known.seq
+        known === undefined || !this.#streamClient.isReplicated || getExpectedSequence(next.header) === known.seq
       const content = isValid ? { message: decodeMessage(next.data), seenAt: performance.now() } : known
       this.#addToCache({ ...content, name, seq: next.seq })
     }
@@ -208,7 +208,7 @@ export class StreamRecords {
   }
 
   async #addAbandonedJobs({ name, seq, message, seenAt }: CachedRecord): Promise<void> {
-    if (performance.now() - seenAt < abandonedAfterMs) return
+    if (performance.now() - seenAt < pendingJobsTimeoutMs) return
     log('%s: a process left %d jobs behind', name, message.jobs.length)
     // Only log errors, so that records stay readable while the server rejects jobs.
     await this.#storeRecordAndJobs(name, message.bytes, message.jobs, seq).catch((error: unknown) =>

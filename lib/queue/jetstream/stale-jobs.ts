@@ -1,7 +1,7 @@
 import type { ConsumerInfo } from '@nats-io/jetstream'
 import { createDebug } from '../../common/debug.js'
 import type { StreamClient, StoredMessage } from './messages.js'
-import { decodeName, type Streams } from './streams.js'
+import { decodeName, type QueueStreams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -9,7 +9,7 @@ const log = createDebug('telepathine:queue')
  * A header that shows that the stale jobs left by the latest server restart have been removed. It is set on the message
  * on the `started` subject, which records that restart.
  */
-const sweptHeader = 'Swept'
+const cleanupDoneHeader = 'Swept'
 
 type StoredJob = Pick<StoredMessage, 'subject' | 'seq'>
 
@@ -21,11 +21,11 @@ type StoredJob = Pick<StoredMessage, 'subject' | 'seq'>
  */
 export class StaleJobCleaner {
   readonly #streamClient: StreamClient
-  readonly #streams: Streams
+  readonly #streams: QueueStreams
   /** Sequence number of the last job that was stored before the server started. */
   #lastSequenceBeforeStart = Promise.resolve(0)
 
-  constructor(messages: StreamClient, streams: Streams) {
+  constructor(messages: StreamClient, streams: QueueStreams) {
     this.#streamClient = messages
     this.#streams = streams
   }
@@ -50,7 +50,7 @@ export class StaleJobCleaner {
     const upTo = await lastBeforeStart
     if (upTo === 0) return
     const started = await messages.last('leases', 'started')
-    if (started?.headers.has(sweptHeader)) return
+    if (started?.headers.has(cleanupDoneHeader)) return
     for (const consumer of await this.#streams.listConsumers('jobs')) {
       for await (const job of this.#deliveredJobs(consumer, upTo)) {
         const isFinished = job.seq <= acknowledgedUpTo(consumer) || (await this.#isFinished(job))
@@ -60,7 +60,7 @@ export class StaleJobCleaner {
       }
     }
     if (started === undefined || this.#lastSequenceBeforeStart !== lastBeforeStart) return
-    await messages.store(started.subject, started.data, { [sweptHeader]: '1' }, started.seq)
+    await messages.store(started.subject, started.data, { [cleanupDoneHeader]: '1' }, started.seq)
   }
 
   /** Yields the jobs still in the stream that a consumer has delivered, up to a sequence number. */

@@ -43,21 +43,21 @@ const maxHistoryPerSubject = 64
  * Maximum number of consumers to create concurrently. The server reads all jobs for each one, so too many concurrent
  * requests would time out.
  */
-const maxConcurrentCreations = 2
+const maxConcurrentConsumerSetups = 2
 
 /** Streams that are created on first use. */
 type OptionalStream = 'locks' | 'schedules' | 'after' | 'values'
 type NewStream = Partial<StreamConfig> & { name: string; subjects: string[] }
 
 /** Manages the streams and consumers of a queue, and creates them when they are missing. */
-export class Streams {
+export class QueueStreams {
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
   readonly #streamClient: StreamClient
   readonly #keepMs: number
   /** The names of the consumers that are known to exist, by job name. */
   readonly #consumerNames = new Map<string, Promise<string>>()
-  readonly #creationSemaphore = new Semaphore({ maxHolders: maxConcurrentCreations })
+  readonly #creationSemaphore = new Semaphore({ maxHolders: maxConcurrentConsumerSetups })
   /**
    * The configuration of the stream that lists the jobs that each process holds. The stream is in memory, so a server
    * without replicas loses it when it stops.
@@ -96,7 +96,7 @@ export class Streams {
   }
 
   /** Creates an optional stream if it doesn't exist yet. */
-  ensureOptional(kind: OptionalStream): Promise<void> {
+  ensureOptionalStream(kind: OptionalStream): Promise<void> {
     let used = this.#usedStreams.get(kind)
     if (used === undefined) {
       const stream = this.#optionalStreams.find(({ name }) => name === this.#streamClient.streamName(kind)) as NewStream
@@ -115,9 +115,9 @@ export class Streams {
    * The number is kept in the in-memory stream for leases, which a restart clears. The first process that finds it
    * missing replays the recent message removals, and then stores the new number.
    */
-  async lastBeforeStart(): Promise<number> {
+  async getLastSeqBeforeStart(): Promise<number> {
     try {
-      await this.#prepareLeases()
+      await this.#ensureLeaseStream()
       for (;;) {
         const known = await this.#streamClient.last('leases', 'started')
         if (known !== undefined) return Number(new TextDecoder().decode(known.data))
@@ -136,10 +136,10 @@ export class Streams {
     try {
       this.clearConsumerCache()
       await this.prepare(this.#replicas)
-      await this.#prepareLeases()
+      await this.#ensureLeaseStream()
       const used = [...this.#usedStreams.keys()]
       this.#usedStreams.clear()
-      for (const kind of used) await this.ensureOptional(kind)
+      for (const kind of used) await this.ensureOptionalStream(kind)
     } finally {
       this.#pendingRestore = undefined
     }
@@ -219,7 +219,7 @@ export class Streams {
     return streams
   }
 
-  async #prepareLeases(): Promise<void> {
+  async #ensureLeaseStream(): Promise<void> {
     const leases = this.#leaseStream
     if (leases !== undefined) await this.#withRetry(() => this.#ensureStream(leases))
   }
@@ -370,7 +370,7 @@ export function encodeName(name: string): string {
 }
 
 /** Decodes the name in the last segment of a NATS subject. */
-export function decodeLastToken(subject: string): string {
+export function decodeLastSegment(subject: string): string {
   return decodeName(subject.split('.').at(-1) as string)
 }
 

@@ -3,10 +3,10 @@ import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf } from '../../common/thrown.js'
 import type { EngineValue, EngineValues } from '../engine.js'
 import { ServerCode } from './codes.js'
-import { getAfterSequence, type CurrentMessage, type StreamClient } from './messages.js'
+import { getExpectedSequence, type CurrentMessage, type StreamClient } from './messages.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 import { forEachInBatches, maxConcurrentRequests } from './requests.js'
-import { encodeName, decodeLastToken, type Streams } from './streams.js'
+import { encodeName, decodeLastSegment, type QueueStreams } from './streams.js'
 
 /**
  * The message format version. A message consists of a version byte, a byte that is 1 for a removal, a random ID and the
@@ -29,10 +29,10 @@ const maxPublishAttempts = 100
  */
 export class StreamValues implements EngineValues {
   readonly #streamClient: StreamClient
-  readonly #streams: Streams
+  readonly #streams: QueueStreams
   readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentCalls })
 
-  constructor(messages: StreamClient, streams: Streams) {
+  constructor(messages: StreamClient, streams: QueueStreams) {
     this.#streamClient = messages
     this.#streams = streams
   }
@@ -48,7 +48,7 @@ export class StreamValues implements EngineValues {
         await this.#streamClient.subjects('values', this.#subject(group, '*')),
         async (subject) => {
           const value = decodeMessage(await this.#readCurrent(subject))
-          if (value !== undefined) values.set(decodeLastToken(subject), value)
+          if (value !== undefined) values.set(decodeLastSegment(subject), value)
         },
       )
       return values
@@ -68,7 +68,7 @@ export class StreamValues implements EngineValues {
       for (let at = 0; at < subjects.length && keys.length < limit; at += maxConcurrentRequests) {
         const batch = subjects.slice(at, at + maxConcurrentRequests)
         const values = await Promise.all(batch.map(async (subject) => decodeMessage(await this.#readCurrent(subject))))
-        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(decodeLastToken))
+        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(decodeLastSegment))
       }
       return keys.slice(0, limit)
     })
@@ -114,7 +114,7 @@ export class StreamValues implements EngineValues {
     // The result is uncertain, because an earlier attempt's response was lost or a cluster may have accepted several
     // concurrent writes. Check whether this write was stored first.
     const first = await messages.next('values', subject, after + 1)
-    if (first === undefined || getAfterSequence(first.header) !== after) {
+    if (first === undefined || getExpectedSequence(first.header) !== after) {
       throw new TelepathineError('ERR_QUEUE', 'JetStream no longer shows whether a value was stored')
     }
     return message.subarray(0, headerBytes).equals(first.data.subarray(0, headerBytes)) ? first.seq : undefined
@@ -122,7 +122,7 @@ export class StreamValues implements EngineValues {
 
   #runThrottled<T>(act: () => Promise<T>): Promise<T> {
     return this.#semaphore.run(async () => {
-      await this.#streams.ensureOptional('values')
+      await this.#streams.ensureOptionalStream('values')
       return act()
     })
   }

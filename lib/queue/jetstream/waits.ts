@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto'
-import type { Readiness } from '../engine.js'
+import type { DependencyReadiness } from '../engine.js'
 import { type DependencyStatus, isSuccess } from '../dependencies.js'
 import { type StreamClient, emptyBytes } from './messages.js'
 import { forEachInBatches, maxConcurrentRequests } from './requests.js'
-import type { Streams } from './streams.js'
+import type { QueueStreams } from './streams.js'
 
 /** A job that waits for other jobs. Its bytes distinguish it from any earlier job with the same token. */
 export interface DependentJob {
@@ -11,9 +11,9 @@ export interface DependentJob {
   readonly bytes: Uint8Array
 }
 
-export interface StreamWaitsDeps {
+export interface StreamDependenciesDeps {
   readonly messages: StreamClient
-  readonly streams: Streams
+  readonly streams: QueueStreams
   /** Whether a job is waiting or running. */
   readonly isUnfinished: (token: string) => Promise<boolean>
 }
@@ -30,10 +30,10 @@ export interface StreamWaitsDeps {
  * outcomes. If they race, at least one of them therefore sees the other. Successes aren't propagated to waiters,
  * because that would cost a request for every job.
  */
-export class StreamWaits {
-  readonly #deps: StreamWaitsDeps
+export class StreamDependencies {
+  readonly #deps: StreamDependenciesDeps
 
-  constructor(deps: StreamWaitsDeps) {
+  constructor(deps: StreamDependenciesDeps) {
     this.#deps = deps
   }
 
@@ -42,7 +42,7 @@ export class StreamWaits {
    * token of an unknown dependency, if there is one.
    */
   async link(waiter: DependentJob, tokens: readonly string[]): Promise<string | undefined> {
-    const id = getWaiterId(waiter)
+    const id = getDependentJobId(waiter)
     let unknown = tokens.find((token) => token === waiter.token)
     await forEachInBatches(
       tokens.filter((token) => token !== waiter.token),
@@ -63,8 +63,10 @@ export class StreamWaits {
    * Checks the dependencies of a job that was passed to `link`. `wasWaiting` is true if the job still had unresolved
    * dependencies, which means that it can't have started before.
    */
-  async check(waiter: DependentJob): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
-    const id = getWaiterId(waiter)
+  async check(
+    waiter: DependentJob,
+  ): Promise<{ readonly readiness: DependencyReadiness; readonly wasWaiting: boolean }> {
+    const id = getDependentJobId(waiter)
     const links = await this.#listLinks(id)
     return { readiness: await this.#checkLinks(id, links), wasWaiting: links.length > 0 }
   }
@@ -75,7 +77,7 @@ export class StreamWaits {
    */
   async propagateFailure(job: DependentJob): Promise<void> {
     const { messages } = this.#deps
-    const id = getWaiterId(job)
+    const id = getDependentJobId(job)
     const [links, own] = await Promise.all([
       messages.subjects('after', messages.subject('after', job.token, '*')),
       this.#listLinks(id),
@@ -87,7 +89,7 @@ export class StreamWaits {
     if (own.length > 0) await messages.purge('after', messages.subject('after', '*', id))
   }
 
-  async #checkLinks(id: string, links: readonly string[]): Promise<Readiness> {
+  async #checkLinks(id: string, links: readonly string[]): Promise<DependencyReadiness> {
     const { messages } = this.#deps
     const failure = links.includes('failed') && (await messages.last('after', 'after', 'failed', id))
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
@@ -108,7 +110,7 @@ export class StreamWaits {
    * Checks one dependency of the job with this ID. If the dependency has failed permanently, the failure is recorded
    * for the job. If it has succeeded or is unknown, its link is removed.
    */
-  async #checkDependency(token: string, id: string): Promise<Readiness> {
+  async #checkDependency(token: string, id: string): Promise<DependencyReadiness> {
     const { messages } = this.#deps
     const status = await this.#dependencyStatus(token)
     if (status === 'open') return 'waits'
@@ -151,7 +153,7 @@ export class StreamWaits {
 
   async #storeLink(what: string, id: string, bytes: Uint8Array): Promise<void> {
     const { messages, streams } = this.#deps
-    await streams.ensureOptional('after')
+    await streams.ensureOptionalStream('after')
     await messages.publish(['after', what, id], bytes)
   }
 }
@@ -160,6 +162,6 @@ export class StreamWaits {
  * Returns a unique ID for a dependent job. Even two jobs with the same idempotency key get different IDs, because their
  * bytes include the time of `enqueue`.
  */
-function getWaiterId({ token, bytes }: DependentJob): string {
+function getDependentJobId({ token, bytes }: DependentJob): string {
   return createHash('sha256').update(token).update(bytes).digest('base64url').slice(0, 24)
 }

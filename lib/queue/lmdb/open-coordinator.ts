@@ -10,7 +10,7 @@ import type { SocketDirectory } from './socket-directory.js'
 /** A process that is opening the directory stops waiting for another process that hasn't responded for this long. */
 const responseTimeoutMs = 2_000
 /** How often a process sends a `wait` heartbeat after being asked to pause its commits, until it has done so. */
-const waitHeartbeatMs = 500
+const heartbeatIntervalMs = 500
 /**
  * Maximum time that a process pauses its commits for another process that is opening the directory, even if that
  * process hasn't closed its connection.
@@ -20,7 +20,7 @@ const maxCommitPauseMs = 5_000
  * The response that rejects an open request from a process with the same PID as this one. LMDB can't distinguish two
  * such processes.
  */
-const pidConflictLine = 'twin'
+const pidConflictResponse = 'twin'
 
 /**
  * Prevents commits while a process opens the queue's directory.
@@ -94,10 +94,10 @@ export class OpenCoordinator {
    * @param namespace the PID namespace in which it has that PID
    */
   handleOpenRequest(id: string, socket: Socket, pid?: string, namespace?: string): void {
-    if (isPidConflict(pid, namespace)) return void socket.end(`${pidConflictLine}\n`)
+    if (isPidConflict(pid, namespace)) return void socket.end(`${pidConflictResponse}\n`)
     const closed = once(socket, 'close').catch(() => undefined)
     const wait = (): void => void socket.write('wait\n')
-    const stopHeartbeat = every(refSystemTimers, waitHeartbeatMs, wait)
+    const stopHeartbeat = every(refSystemTimers, heartbeatIntervalMs, wait)
     wait()
     const go = async (): Promise<void> => {
       const release = await this.#gate.hold()
@@ -142,11 +142,13 @@ export class OpenCoordinator {
    */
   #requestPause(address: string, onPidConflict: () => void): Promise<Socket | undefined> {
     return new Promise((resolve) => {
-      const socket = createConnection(address, () => socket.write(`open ${this.#id} ${process.pid} ${ownNamespace}\n`))
+      const socket = createConnection(address, () =>
+        socket.write(`open ${this.#id} ${process.pid} ${ownPidNamespace}\n`),
+      )
       const timer = setTimeout(() => socket.destroy(), responseTimeoutMs)
       readLines(socket, (line) => {
         timer.refresh()
-        if (line === pidConflictLine) onPidConflict()
+        if (line === pidConflictResponse) onPidConflict()
         if (line !== 'go') return
         clearTimeout(timer)
         resolve(socket)
@@ -160,9 +162,9 @@ export class OpenCoordinator {
 }
 
 /** The PID namespace of this process, or an empty string on systems without namespaces. */
-const ownNamespace = readNamespace()
+const ownPidNamespace = readPidNamespace()
 
-function readNamespace(): string {
+function readPidNamespace(): string {
   try {
     return readlinkSync('/proc/self/ns/pid')
   } catch {
@@ -172,7 +174,7 @@ function readNamespace(): string {
 
 /** Whether another process has the same PID as this one in a different PID namespace. */
 function isPidConflict(pid = '', namespace = ''): boolean {
-  return pid === String(process.pid) && namespace !== '' && ownNamespace !== '' && namespace !== ownNamespace
+  return pid === String(process.pid) && namespace !== '' && ownPidNamespace !== '' && namespace !== ownPidNamespace
 }
 
 /**

@@ -31,7 +31,7 @@ export const batchOptions = { eventTurnBatching: false, batchStartThreshold: 1, 
  */
 const lockTimeoutsMs = [2, 10, 50]
 /** The initial interval for polling the write lock. It grows with the elapsed time. */
-const initialPollMs = 0.02
+const initialPollIntervalMs = 0.02
 /**
  * Flags that make a synchronous transaction part of the enclosing lmdb-js batch, by making it neither abortable nor
  * committed immediately.
@@ -40,11 +40,11 @@ const joinBatchFlags = 0 as TransactionFlags
 /** A key that is never stored. Removing it is a no-op that starts a batch. */
 const nonexistentKey = ['absent']
 /** The key of the counter that each test write increments. */
-const trialCounterKey = ['trials']
+const testWriteCounterKey = ['trials']
 
 /** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
 export async function transact(database: Database, act: () => void): Promise<void> {
-  if (await tryBatches(database, act)) return
+  if (await tryBatchWithRetries(database, act)) return
   // No batch got the write lock in time, because Node.js's thread pool is busy or other processes kept winning the
   // lock. Either way, the lock was free a moment ago, so fall back to a synchronous transaction.
   database.transactionSync(act)
@@ -56,12 +56,12 @@ export async function transact(database: Database, act: () => void): Promise<voi
  * error.
  */
 export async function canJoinBatches(database: Database): Promise<boolean | undefined> {
-  const stored = (): number => Number(database.get(trialCounterKey) ?? 0)
+  const stored = (): number => Number(database.get(testWriteCounterKey) ?? 0)
   let written = Infinity
   try {
-    const hasRun = await tryBatches(database, () => {
+    const hasRun = await tryBatchWithRetries(database, () => {
       written = stored() + 1
-      void database.put(trialCounterKey, written)
+      void database.put(testWriteCounterKey, written)
       if (stored() !== written) throw new Error('a transaction does not read its own write')
     })
     if (!hasRun) return undefined
@@ -80,7 +80,7 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
 }
 
 /** Tries to run a function inside a batch, with increasing timeouts for the lock. Resolves to whether it ran. */
-async function tryBatches(database: Database, act: () => void): Promise<boolean> {
+async function tryBatchWithRetries(database: Database, act: () => void): Promise<boolean> {
   for (const waitMs of lockTimeoutsMs) if (await tryBatch(database, act, waitMs)) return true
   return false
 }
@@ -92,7 +92,7 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
     void database.remove(nonexistentKey)
     // Catch errors here, because one that escaped from the callback would leave the batch's promise unhandled.
     try {
-      outcome = hasLockWithin(database, waitMs)
+      outcome = waitForWriteLockSync(database, waitMs)
       if (outcome) database.transactionSync(act, joinBatchFlags)
     } catch (error) {
       outcome = { error }
@@ -106,11 +106,11 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
  * Blocks for up to `ms` until the batch has the write lock. Throws if the batch hasn't started, which happens if
  * lmdb-js ignores {@link batchOptions}.
  */
-function hasLockWithin(database: Database, ms: number): boolean {
+function waitForWriteLockSync(database: Database, ms: number): boolean {
   for (const startedAt = performance.now(); database.getWriteTxnId() === 0;) {
     const elapsedMs = performance.now() - startedAt
     if (elapsedMs >= ms) return false
-    sleepSync(initialPollMs + elapsedMs / 64)
+    sleepSync(initialPollIntervalMs + elapsedMs / 64)
   }
   return true
 }

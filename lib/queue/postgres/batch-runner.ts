@@ -19,14 +19,14 @@ const retryDelayMs = 250
 /** A component of the engine that adds its work to batches, and receives the result of each one. */
 export interface BatchParticipant {
   /** Adds this component's pending work to a batch. Returns a function that receives the batch's events. */
-  contribute(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void
+  addToBatch(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void
   /**
    * Called when a batch fails, although the batch may still have taken effect. After a transient failure, the component
    * MUST keep its unsent work for the next batch.
    */
   onBatchFailed(error: unknown): void
   /** Whether this component has work for another batch. */
-  readonly isDue: boolean
+  readonly hasPendingWork: boolean
 }
 
 export interface BatchRunnerDeps {
@@ -56,21 +56,21 @@ export class BatchRunner {
   readonly #deps: BatchRunnerDeps
   #batchNumber = 0
   #runLoop: Promise<void> | undefined
-  #isDue = false
+  #isBatchRequested = false
   #isReconcileDue = true
   #isSweepDue = false
   #isClosed = false
   /** When a batch last failed, on the monotonic clock. */
   #failedAt = -Infinity
-  #cancelTick: (() => void) | undefined
-  #cancelReconcile: (() => void) | undefined
+  #cancelTickTimer: (() => void) | undefined
+  #cancelReconcileTimer: (() => void) | undefined
 
   constructor(deps: BatchRunnerDeps) {
     this.#deps = deps
   }
 
   start(): void {
-    this.#cancelTick = systemClock.after(reconcileIntervalMs, () => {
+    this.#cancelTickTimer = systemClock.after(reconcileIntervalMs, () => {
       this.#isSweepDue = true
       this.#deps.onTick()
       this.reconcile()
@@ -80,7 +80,7 @@ export class BatchRunner {
 
   /** Schedules a batch. */
   request(): void {
-    this.#isDue = true
+    this.#isBatchRequested = true
     if (!this.#isClosed) this.#runLoop ??= this.#run()
   }
 
@@ -92,10 +92,10 @@ export class BatchRunner {
   /** Resolves once the batches for earlier calls have finished. No more batches are started after that. */
   async close(why: Error): Promise<void> {
     this.#isClosed = true
-    this.#cancelTick?.()
+    this.#cancelTickTimer?.()
     await this.#runLoop
     for (const participant of this.participants) participant.onBatchFailed(why)
-    this.#cancelReconcile?.()
+    this.#cancelReconcileTimer?.()
   }
 
   async #run(): Promise<void> {
@@ -104,7 +104,7 @@ export class BatchRunner {
       await new Promise((resolve) => setImmediate(resolve))
     } while (
       (await this.#runBatch()) &&
-      ((this.#isDue && !this.#isClosed) || this.participants.some(({ isDue }) => isDue))
+      ((this.#isBatchRequested && !this.#isClosed) || this.participants.some(({ hasPendingWork }) => hasPendingWork))
     )
     this.#runLoop = undefined
   }
@@ -123,9 +123,9 @@ export class BatchRunner {
       sweeps,
       ...reconcileArgs,
     }
-    this.#isDue = this.#isReconcileDue = this.#isSweepDue = false
+    this.#isBatchRequested = this.#isReconcileDue = this.#isSweepDue = false
     const receivers = this.participants.map((participant) =>
-      participant.contribute(args as BatchArguments, isReconciliation),
+      participant.addToBatch(args as BatchArguments, isReconciliation),
     )
     let events: BatchEvents
     try {
@@ -140,7 +140,7 @@ export class BatchRunner {
     }
     if (isReconciliation) this.#checkLeaseExpiry(events)
     this.#isSweepDue ||= events.unswept !== undefined
-    this.#isDue ||= this.#isSweepDue
+    this.#isBatchRequested ||= this.#isSweepDue
     for (const receive of receivers) receive(events)
     this.#deps.afterBatch(events)
     return true
@@ -156,7 +156,7 @@ export class BatchRunner {
   }
 
   #scheduleReconcile(ms: number): void {
-    this.#cancelReconcile?.()
-    this.#cancelReconcile = systemClock.after(ms, () => this.reconcile())
+    this.#cancelReconcileTimer?.()
+    this.#cancelReconcileTimer = systemClock.after(ms, () => this.reconcile())
   }
 }

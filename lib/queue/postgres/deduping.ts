@@ -21,7 +21,7 @@ const maxLockRetryMs = 250
 const retryMsPerLockedJob = 10
 
 /** The pending calls for one `dedupe` ID, oldest first. */
-interface IdCalls {
+interface DedupeIdCalls {
   readonly id: string
   readonly calls: Omit<PendingCall<DedupedJob, string>, 'bytes'>[]
   retryDelayMs: number
@@ -29,7 +29,7 @@ interface IdCalls {
 
 /** The first `count` calls for a `dedupe` ID, merged into one job in the in-flight batch. */
 interface SentCalls {
-  readonly waiting: IdCalls
+  readonly waiting: DedupeIdCalls
   readonly count: number
   readonly job: DedupedJob
 }
@@ -37,7 +37,7 @@ interface SentCalls {
 /**
  * Returns the delay before retrying a job that another transaction has locked. `count` is the number of locked jobs.
  */
-export function nextLockRetryMs(lastMs: number, count: number): number {
+export function nextLockRetryDelayMs(lastMs: number, count: number): number {
   return Math.min(Math.max(minLockRetryMs, 2 * lastMs), Math.max(maxLockRetryMs, retryMsPerLockedJob * count))
 }
 
@@ -59,17 +59,17 @@ export function assertDedupeSupported({ version, schema }: SchemaInfo): void {
  */
 export class PendingDedupedJobs implements BatchParticipant {
   readonly #runner: BatchRunner
-  readonly #callsByDedupeId = new Map<string, IdCalls>()
-  readonly #readyToSend = new Set<IdCalls>()
+  readonly #callsByDedupeId = new Map<string, DedupeIdCalls>()
+  readonly #readyToSend = new Set<DedupeIdCalls>()
   /** The IDs that another transaction has locked, each with a function that cancels its retry timer. */
-  readonly #retryTimers = new Map<IdCalls, () => void>()
+  readonly #retryTimers = new Map<DedupeIdCalls, () => void>()
   #sentCalls: readonly SentCalls[] = []
 
   constructor(runner: BatchRunner) {
     this.#runner = runner
   }
 
-  get isDue(): boolean {
+  get hasPendingWork(): boolean {
     return this.#readyToSend.size > 0
   }
 
@@ -82,7 +82,7 @@ export class PendingDedupedJobs implements BatchParticipant {
     return new Promise((resolve, reject) => waiting.calls.push({ item: job, resolve, reject }))
   }
 
-  contribute(args: BatchArguments): (events: BatchEvents) => void {
+  addToBatch(args: BatchArguments): (events: BatchEvents) => void {
     const sent: SentCalls[] = []
     this.#sentCalls = sent
     let bytes = 0
@@ -117,7 +117,7 @@ export class PendingDedupedJobs implements BatchParticipant {
     for (const each of [this.#callsByDedupeId, this.#readyToSend, this.#retryTimers]) each.clear()
   }
 
-  #removeCalls(waiting: IdCalls, count: number): IdCalls['calls'] {
+  #removeCalls(waiting: DedupeIdCalls, count: number): DedupeIdCalls['calls'] {
     const removed = waiting.calls.splice(0, count)
     waiting.retryDelayMs = 0
     if (waiting.calls.length > 0) this.#readyToSend.add(waiting)
@@ -125,8 +125,8 @@ export class PendingDedupedJobs implements BatchParticipant {
     return removed
   }
 
-  #scheduleRetry(waiting: IdCalls): void {
-    waiting.retryDelayMs = nextLockRetryMs(waiting.retryDelayMs, this.#retryTimers.size)
+  #scheduleRetry(waiting: DedupeIdCalls): void {
+    waiting.retryDelayMs = nextLockRetryDelayMs(waiting.retryDelayMs, this.#retryTimers.size)
     const cancelTimer = refSystemTimers.after(waiting.retryDelayMs, () => {
       this.#retryTimers.delete(waiting)
       this.#readyToSend.add(waiting)
@@ -140,7 +140,7 @@ export class PendingDedupedJobs implements BatchParticipant {
  * Merges the oldest calls for a `dedupe` ID into one job, and returns it with the number of calls merged. A job with a
  * blob is never merged with others, because its blob could then be leaked.
  */
-function mergeCalls(calls: IdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
+function mergeCalls(calls: DedupeIdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
   const blobAt = calls.findIndex(({ item }) => item.blob !== undefined)
   const jobs = calls.slice(0, blobAt < 0 ? undefined : Math.max(blobAt, 1)).map(({ item }) => item)
   return { count: jobs.length, job: jobs.findLast(({ replaces }) => replaces) ?? (jobs[0] as DedupedJob) }

@@ -10,7 +10,7 @@ interface EntryKey {
   readonly key: Hex
 }
 
-interface Replacement extends EntryKey {
+interface EntryReplacement extends EntryKey {
   readonly revision: number
   readonly bytes: Hex | undefined
   readonly jobs: readonly JobArgument[] | undefined
@@ -63,7 +63,7 @@ function createEntryAccess({ call }: SqlClient, onJobsStaged: () => void) {
     const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', entryKeys)
     return rows.map(([revision, bytes]) => (revision === null ? undefined : { revision, bytes: hexToBytes(bytes) }))
   })
-  const write = createBatchedFunction(async (replacements: Replacement[]) => {
+  const write = createBatchedFunction(async (replacements: EntryReplacement[]) => {
     const numbered = replacements.map((replacement, at) => ({ at, ...replacement }))
     const revisions = new Map(await call<[at: number, revision: number]>('replace', numbered))
     if (replacements.some(({ jobs }) => jobs !== undefined)) onJobsStaged()

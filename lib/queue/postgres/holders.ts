@@ -6,7 +6,7 @@
 import { randomUUID } from 'node:crypto'
 import type { DeliveryKey, BatchArguments } from './wire.js'
 
-export interface Holder {
+export interface HeldJobGroup {
   /** Undefined for the first holder, which uses the process ID. */
   readonly id: string | undefined
   readonly keys: Set<DeliveryKey>
@@ -24,11 +24,11 @@ export function newProcessId(): string {
  * The holder IDs of one process; see {@link Holder}. An empty holder is never removed, because the database may list
  * jobs under it that this process doesn't know about.
  */
-export class HolderPool {
+export class HeldJobGroups {
   readonly #processId: string
   readonly #maxJobs: number
-  readonly #holders: Holder[] = [{ id: undefined, keys: new Set() }]
-  #nextToReconcile = 0
+  readonly #groups: HeldJobGroup[] = [{ id: undefined, keys: new Set() }]
+  #reconcileFromIndex = 0
 
   /** @param maxJobs the number of held jobs after which new jobs are claimed under another holder ID */
   constructor(process: string, maxJobs: number) {
@@ -36,11 +36,11 @@ export class HolderPool {
     this.#maxJobs = maxJobs
   }
 
-  getAvailable(): Holder {
-    const found = this.#holders.find(({ keys }) => keys.size < this.#maxJobs)
+  getAvailable(): HeldJobGroup {
+    const found = this.#groups.find(({ keys }) => keys.size < this.#maxJobs)
     if (found !== undefined) return found
-    const holder: Holder = { id: holderId(this.#processId, this.#holders.length), keys: new Set() }
-    this.#holders.push(holder)
+    const holder: HeldJobGroup = { id: holderId(this.#processId, this.#groups.length), keys: new Set() }
+    this.#groups.push(holder)
     return holder
   }
 
@@ -49,15 +49,15 @@ export class HolderPool {
    * those jobs. Successive calls rotate through all holders.
    */
   nextToReconcile(): Pick<Required<BatchArguments>, 'compared' | 'held'> {
-    const first = this.#nextToReconcile
+    const first = this.#reconcileFromIndex
     const held: string[] = []
     let end = first
-    for (const { keys } of this.#holders.slice(first)) {
+    for (const { keys } of this.#groups.slice(first)) {
       if (end > first && held.length + keys.size > this.#maxJobs) break
       for (const { token } of keys) held.push(token)
       end++
     }
-    this.#nextToReconcile = end % this.#holders.length
+    this.#reconcileFromIndex = end % this.#groups.length
     return { compared: [holderId(this.#processId, first), holderId(this.#processId, end - 1)], held }
   }
 }

@@ -28,7 +28,7 @@ const states = Object.keys(indexes) as IndexedState[]
 type MutableJobCounts = Record<CountedState, number> & { service: string; atLeast: CountedState[]; heads: number[] }
 
 export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
-  const tallies = await countFirstRound(sql)
+  const tallies = await countFirstPass(sql)
   let atLimit = [...tallies.values()].flatMap((tally) => states.map((state) => ({ tally, state })))
   for (let limit = limitGrowthFactor; ; limit *= limitGrowthFactor) {
     atLimit = atLimit.filter(({ tally, state }) => tally[state] === limit)
@@ -41,12 +41,12 @@ export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
     for (const [at, { tally, state }] of atLimit.entries()) tally[state] = counts.get(at) ?? 0
   }
   for (const { tally, state } of atLimit) tally.atLeast.push(state)
-  await countHeld(sql, tallies)
+  await countHeldJobs(sql, tallies)
   return [...tallies.values()]
 }
 
 /** Finds all job names by skip-scanning the indexes, and counts their jobs up to the initial limit. */
-async function countFirstRound(sql: SqlClient): Promise<Map<Hex, MutableJobCounts>> {
+async function countFirstPass(sql: SqlClient): Promise<Map<Hex, MutableJobCounts>> {
   const tallies = new Map<Hex, MutableJobCounts>()
   for (let after = ''; ;) {
     const query = `with recursive names(name) as (select ${nextJobNameSql(byteaLiteral(after))}
@@ -67,7 +67,7 @@ async function countFirstRound(sql: SqlClient): Promise<Map<Hex, MutableJobCount
 }
 
 /** Counts the held jobs. This is done separately because they aren't indexed by job name. */
-async function countHeld(sql: SqlClient, tallies: Map<Hex, MutableJobCounts>): Promise<void> {
+async function countHeldJobs(sql: SqlClient, tallies: Map<Hex, MutableJobCounts>): Promise<void> {
   const query = `select json_build_array(service, count(*))
     from (select service from @.jobs where state = 'held' order by holder limit ${maxScanned}) held group by service`
   const rows = await selectJSON<[Hex, number]>(sql, 'survey', query)

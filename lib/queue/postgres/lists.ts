@@ -1,5 +1,5 @@
 /** Reads the jobs of a queue by state. */
-import type { Depth, EngineLists, ListedJob } from '../engine.js'
+import type { QueueDepth, EngineLists, ListedJob } from '../engine.js'
 import type { Database } from './database.js'
 import type { JobLookups } from './lookups.js'
 import { hexToBytes, type Hex, hexToString, toHex } from './wire.js'
@@ -29,7 +29,7 @@ export function createLists(pages: Database['pages'], lookups: JobLookups): Omit
   }
 }
 
-export async function readDepths(pages: Database['pages']): Promise<Depth[]> {
+export async function readDepths(pages: Database['pages']): Promise<QueueDepth[]> {
   const rows = await pages<[Hex, number, number, number, number]>('depths', {})
   const sums = new Map<Hex, number[]>()
   for (const [name, ...counts] of rows)

@@ -8,7 +8,7 @@ import { reconcileIntervalMs, type BatchParticipant, type BatchRunner } from './
 import { type Hex, type BatchArguments, type BatchEvents, toHex } from './wire.js'
 
 /** The minimum polling interval for a request that is waiting for a lock. */
-const minPollMs = 10
+const minPollIntervalMs = 10
 /**
  * Maximum number of lock acquisitions that one batch attempts, and also of lock requests that it removes. Each grant
  * updates the fencing token counter, and that row gets slower with every update within a statement.
@@ -44,7 +44,7 @@ interface LockQueue {
 export class PgLocks implements BatchParticipant {
   readonly #runner: BatchRunner
   readonly #lease: ProcessLease
-  readonly #maxReconciled: number
+  readonly #maxRequestsToReconcile: number
   /** The waiting requests, by ID. */
   readonly #waiters = new Map<number, LockWaiter>()
   readonly #waitersByLockName = new Map<Hex, LockQueue>()
@@ -68,12 +68,12 @@ export class PgLocks implements BatchParticipant {
 
   /** @param maxReconciled the maximum number of lock requests that one reconciliation compares with the database */
   constructor(runner: BatchRunner, lease: ProcessLease, maxReconciled: number) {
-    this.#maxReconciled = maxReconciled
+    this.#maxRequestsToReconcile = maxReconciled
     this.#runner = runner
     this.#lease = lease
   }
 
-  get isDue(): boolean {
+  get hasPendingWork(): boolean {
     return this.#pendingAttempts.size > 0 || this.#pendingRemovals.size > 0
   }
 
@@ -88,7 +88,7 @@ export class PgLocks implements BatchParticipant {
       hasAttempted: false,
       startedAt: systemClock.now(),
     }
-    const giveUp = (): void => void (waiter.hasAttempted && this.#giveUp(waiter))
+    const giveUp = (): void => void (waiter.hasAttempted && this.#cancelWait(waiter))
     this.#waiters.set(id, waiter)
     const queue = this.#waitersByLockName.get(name) ?? { waiters: new Set(), lastHandoffAt: -Infinity }
     this.#waitersByLockName.set(name, queue)
@@ -119,7 +119,7 @@ export class PgLocks implements BatchParticipant {
     this.#heldLocks.clear()
   }
 
-  contribute(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void {
+  addToBatch(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void {
     if (isReconciliation)
       for (const { waiters } of this.#waitersByLockName.values())
         this.#pendingAttempts.add(takeFirst(waiters, 1)[0] as LockWaiter)
@@ -133,9 +133,9 @@ export class PgLocks implements BatchParticipant {
       const inLine = [...this.#waiters.values()].flatMap(({ id, hasAttempted }) => (hasAttempted ? id : []))
       const known = [...this.#heldLocks.keys(), ...inLine, ...this.#pendingRemovals.keys()]
       const next = known.filter((id) => id >= this.#reconcileFromId).sort((one, other) => one - other)
-      args.known_locks = next.slice(0, this.#maxReconciled)
+      args.known_locks = next.slice(0, this.#maxRequestsToReconcile)
       args.locks_from = this.#reconcileFromId
-      args.locks_below = next[this.#maxReconciled]
+      args.locks_below = next[this.#maxRequestsToReconcile]
       this.#reconcileFromId = args.locks_below ?? 0
     }
     const { term } = this.#lease
@@ -146,7 +146,7 @@ export class PgLocks implements BatchParticipant {
       for (const [id] of unknown) this.#reportLost(id, "the lock's lease has expired")
       // If the lease may have expired during the batch, a granted lock may already belong to another process.
       const uncertain = new Set(term !== undefined && term === this.#lease.term ? [] : granted.map(([id]) => id))
-      if (uncertain.size > 0) this.#tryAfterRenewal(uncertain)
+      if (uncertain.size > 0) this.#retryAfterLeaseRenewal(uncertain)
       else for (const [id, token] of granted) this.#grant(id, token)
       const places = new Map(behind.map(([id, ...place]) => [id, place]))
       for (const waiter of tried) {
@@ -185,7 +185,7 @@ export class PgLocks implements BatchParticipant {
     waiter.granted.resolve(token)
   }
 
-  #tryAfterRenewal(ids: ReadonlySet<number>): void {
+  #retryAfterLeaseRenewal(ids: ReadonlySet<number>): void {
     const waiters = (): LockWaiter[] => [...ids].flatMap((id) => this.#waiters.get(id) ?? [])
     this.#lease.renew().then(
       () => {
@@ -209,18 +209,18 @@ export class PgLocks implements BatchParticipant {
    */
   #scheduleNextPoll(waiter: LockWaiter, place: readonly [headTicket: number, ahead: number] | undefined): void {
     waiter.hasAttempted = true
-    if (waiter.request.signal.aborted) return this.#giveUp(waiter)
+    if (waiter.request.signal.aborted) return this.#cancelWait(waiter)
     const [queue, now] = [this.#waitersByLockName.get(waiter.name) as LockQueue, systemClock.now()]
     const [headTicket, ahead] = place ?? [queue.headTicket, 1]
     if (queue.headTicket !== undefined && queue.headTicket !== headTicket) queue.lastHandoffAt = now
     queue.headTicket = headTicket
-    const delaySince = (moment: number): number => Math.max(minPollMs, (now - moment) / 4)
+    const delaySince = (moment: number): number => Math.max(minPollIntervalMs, (now - moment) / 4)
     const ms = Math.min(ahead * delaySince(queue.lastHandoffAt), delaySince(waiter.startedAt))
     waiter.cancelTimer?.()
     if (ms < reconcileIntervalMs) waiter.cancelTimer = systemClock.after(ms, () => this.wake(waiter.name))
   }
 
-  #giveUp(waiter: LockWaiter): void {
+  #cancelWait(waiter: LockWaiter): void {
     if (!this.#removeWaiter(waiter)) return
     const { id, granted } = waiter
     if (this.#lastError !== undefined) return granted.reject(this.#lastError)

@@ -30,7 +30,7 @@ export class OutcomeReader implements BatchParticipant {
     this.#readDirectly = createBatchedFunction(select)
   }
 
-  get isDue(): boolean {
+  get hasPendingWork(): boolean {
     return this.#tokensToCheck.size > 0 || !this.#pendingReads.isEmpty
   }
 
@@ -61,7 +61,7 @@ export class OutcomeReader implements BatchParticipant {
     for (const token of this.#watches.keys()) this.#tokensToCheck.add(token)
   }
 
-  contribute(args: BatchArguments): (events: BatchEvents) => void {
+  addToBatch(args: BatchArguments): (events: BatchEvents) => void {
     const sent = (this.#sentReads = this.#pendingReads.take())
     const watched = new Set<string>()
     for (const token of this.#tokensToCheck) {

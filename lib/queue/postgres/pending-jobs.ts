@@ -9,7 +9,7 @@ export class PendingJobs implements BatchParticipant {
   readonly #jobs = new CallQueue<NewJob, AddResult>()
   #sentJobs: readonly PendingCall<NewJob, AddResult>[] = []
 
-  get isDue(): boolean {
+  get hasPendingWork(): boolean {
     return !this.#jobs.isEmpty
   }
 
@@ -17,7 +17,7 @@ export class PendingJobs implements BatchParticipant {
     return this.#jobs.add(job, job.bytes.length + job.service.length + linkCostBytes * (job.after?.tokens.length ?? 0))
   }
 
-  contribute(args: BatchArguments): (events: BatchEvents) => void {
+  addToBatch(args: BatchArguments): (events: BatchEvents) => void {
     this.#sentJobs = this.#jobs.take(({ token }) => token)
     args.jobs = this.#sentJobs.map(({ item }) => toJobArgument(item))
     args.may_postpone = true

@@ -3,7 +3,7 @@
  * that a failover could lose it.
  */
 
-interface NoticeSource {
+interface ServerNoticeEmitter {
   on?(event: 'notice', listener: (notice: { readonly routine?: string | undefined }) => void): unknown
 }
 
@@ -18,7 +18,7 @@ const cancellationCounters = new WeakMap<object, { cancelled: number }>()
  * standby. It only works with `pg` clients, which emit the server's warning about that.
  */
 export function watchStandby(client: object): () => void {
-  const counter = cancellationCounters.get(client) ?? listen(client)
+  const counter = cancellationCounters.get(client) ?? trackCancelledWaits(client)
   const before = counter.cancelled
   return () => {
     if (counter.cancelled === before) return
@@ -26,7 +26,7 @@ export function watchStandby(client: object): () => void {
   }
 }
 
-function listen(client: NoticeSource): { cancelled: number } {
+function trackCancelledWaits(client: ServerNoticeEmitter): { cancelled: number } {
   const counter = { cancelled: 0 }
   cancellationCounters.set(client, counter)
   client.on?.('notice', ({ routine }) => {

@@ -7,7 +7,7 @@ import { DisconnectedError, StalledConnectionError, type ConnectionSlot } from '
 /**
  * If a statement takes this long to fail, the statements queued behind it fail too, instead of each timing out in turn.
  */
-const slowFailureMs = 1_000
+const slowFailureThresholdMs = 1_000
 /** Delay before each connection attempt during an outage. */
 const reconnectDelayMs = 50
 /** The last connection attempt gets at least this long, so that its error shows the real cause instead of a timeout. */
@@ -24,7 +24,7 @@ type StatementCallback<T> = (connection: PgConnection) => Promise<T>
  */
 export class StatementScheduler {
   /** Whether statements wait for the server during an outage. If false, no failure is treated as transient. */
-  waitsInOutages = false
+  waitsDuringOutages = false
   readonly #slot: ConnectionSlot
   /** The statements that are waiting for the connection, by kind. Bounded by the number of concurrent calls. */
   readonly #waitingByKind = new Map<string, Deferred<void>[]>()
@@ -62,7 +62,7 @@ export class StatementScheduler {
 
   /** How much longer statements wait for the server in the current outage. */
   get #remainingOutageWaitMs(): number {
-    if (this.#outageStartedAt === undefined || !this.waitsInOutages) return 0
+    if (this.#outageStartedAt === undefined || !this.waitsDuringOutages) return 0
     return this.#outageStartedAt + this.#slot.connectTimeoutMs - performance.now()
   }
 
@@ -92,7 +92,7 @@ export class StatementScheduler {
     const isTransient = isDisconnected && this.#remainingOutageWaitMs > 0
     const error = withFailureInfo(toQueueError(isDisconnected ? cause.cause : cause), { isUnsent, isTransient })
     if (isTransient || cause instanceof StalledConnectionError) return error
-    if ((isDisconnected && isUnsent) || performance.now() - startedAt > slowFailureMs) {
+    if ((isDisconnected && isUnsent) || performance.now() - startedAt > slowFailureThresholdMs) {
       const forWaiting = markUnsent(error)
       // An error from the server, such as a lock timeout, fails only waiting statements of the same kind.
       for (const failed of isFromServer(cause) ? [kind] : this.#waitingByKind.keys()) {

@@ -10,7 +10,7 @@ import type { SqlClient } from './database.js'
 import { hexToBytes, type Hex, type SchemaInfo, hexToString, toHex } from './wire.js'
 
 /** Delay before retrying a write whose key is reserved for another update that has kept conflicting. */
-const reservedRetryMs = 10
+const reservedKeyRetryDelayMs = 10
 
 /** A read or a write. A write without `bytes` removes the key. */
 interface ItemRequest {
@@ -70,7 +70,7 @@ export function createStores(sql: SqlClient, { schema, version, upgradeError }: 
       if (response[1] === 'done') return { isDone: true }
       const found = response[1] === 'found' ? toItem(response) : await get(store, key)
       const isReserved = found !== undefined && found.revision === (revision ?? found.revision)
-      if (isReserved) await sleep(refSystemTimers, reservedRetryMs)
+      if (isReserved) await sleep(refSystemTimers, reservedKeyRetryDelayMs)
       // A write without an expected revision can't conflict, so it retries until the key is no longer reserved.
       if (revision !== undefined || (value ?? found) === undefined) return { isDone: false, found }
     }

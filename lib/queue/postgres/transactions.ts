@@ -3,7 +3,7 @@ import { invalidArgument } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { Engine, EngineNotices, EngineTransactions } from '../engine.js'
-import { failAfterWrite } from '../failures.js'
+import { rethrowAsMaybeExecuted } from '../failures.js'
 import { isPool } from './address.js'
 import { splitBlob } from './blobs.js'
 import { toQueueError } from './connection.js'
@@ -15,8 +15,8 @@ import { toDedupedArgument, type SchemaInfo, toJobArgument, type StagedJobResult
  * The engine can't see when the user's transaction commits, so it polls for the new job at intervals that double from
  * `firstPollMs` to `lastPollMs`. After that, the engine's regular once-a-second poll finds it.
  */
-const firstPollMs = 10
-const lastPollMs = 640
+const minPollIntervalMs = 10
+const maxPollIntervalMs = 640
 
 /**
  * Adds jobs within the user's transactions. This runs in the user's thread, because the user's client can't be passed
@@ -37,7 +37,7 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
   const schedulePoll = (ms: number): void => {
     cancelTimer?.()
     pollDelayMs = ms
-    if (ms > lastPollMs) return
+    if (ms > maxPollIntervalMs) return
     cancelTimer = systemClock.after(ms, () => {
       notices.receive({ services: [], tokens: [], locks: [], hasCancelled: false, hasStaged: true })
       schedulePoll(2 * ms)
@@ -72,7 +72,7 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
             'an object whose query() resolves to the rows, because they contain the token',
           )
         }
-        if (pollDelayMs > firstPollMs) schedulePoll(firstPollMs)
+        if (pollDelayMs > minPollIntervalMs) schedulePoll(minPollIntervalMs)
         const staged = parseStagedResult(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
         if (staged.isInTransaction) return staged
         // The job has been committed, but the client may not report that the commit stopped waiting for a synchronous
@@ -80,7 +80,7 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
         // also has the job. If the queue shares the user's pool, it only checks the client for warnings, because the
         // callers waiting here may hold all of the pool's connections.
         if (checkStandby !== undefined) checkStandby()
-        else await engine.putBlob(randomUUID(), new Uint8Array(1), true).catch(failAfterWrite)
+        else await engine.putBlob(randomUUID(), new Uint8Array(1), true).catch(rethrowAsMaybeExecuted)
         if (isBorrowed && !('on' in client)) {
           const cause = 'client hides a cancelled wait for a standby, so a failover can lose its jobs'
           warnOnce('standby of client', `${cause}: pass client only within a transaction`)

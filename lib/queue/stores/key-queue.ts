@@ -13,14 +13,14 @@ const log = createDebug('telepathine:queue')
  * Maximum number of operations (`maxRoundOperations`) and bytes (`maxRoundBytes`) per commit. A larger batch would
  * block the event loop.
  */
-const maxRoundOperations = 1_000
-const maxRoundBytes = 4 << 20
+const maxBatchOperations = 1_000
+const maxBatchBytes = 4 << 20
 const maxConflicts = 1_000
 /**
  * An update that has had revision conflicts for this long reserves its key for its next attempt. Otherwise, a process
  * with lower latency to the server would always win.
  */
-const claimAfterMs = 50
+const reserveKeyAfterMs = 50
 /**
  * Maximum attempts to release a reservation on a key. An attempt can fail only because an older update has reserved the
  * key.
@@ -78,7 +78,7 @@ export class KeyQueue {
   readonly #key: string
   #pendingOperations: PendingOperation[] = []
   /** How many of the queued operations belong to the current round, which is committed as one write. */
-  #roundSize = 0
+  #batchSize = 0
   /**
    * How many of the current round's operations were included in its latest tentative result, or undefined if none has
    * been computed yet.
@@ -89,7 +89,7 @@ export class KeyQueue {
   constructor(deps: StoreDeps, key: string, onEmpty: () => void) {
     this.#deps = deps
     this.#key = key
-    void this.lastOperation.then(() => this.#runAllRounds(onEmpty))
+    void this.lastOperation.then(() => this.#runAllBatches(onEmpty))
   }
 
   add(operation: Operation): Promise<unknown> {
@@ -98,24 +98,24 @@ export class KeyQueue {
     ))
   }
 
-  async #runAllRounds(onEmpty: () => void): Promise<void> {
+  async #runAllBatches(onEmpty: () => void): Promise<void> {
     const { limit } = this.#deps
     while (this.#pendingOperations.length > 0) {
       const { operation } = this.#pendingOperations[0] as PendingOperation
       const bytes = operation.kind === 'set' ? (operation.value?.bytes.length ?? 0) : 0
-      this.#roundSize = this.#pendingOperations.length
+      this.#batchSize = this.#pendingOperations.length
       this.#appliedCount = undefined
       try {
         const acquired = limit.acquire(bytes)
         if (acquired !== undefined) await acquired
       } catch (error) {
-        this.#failRound(error)
+        this.#failBatch(error)
         continue
       }
       try {
-        await this.#runRound()
+        await this.#runBatch()
       } catch (error) {
-        this.#failRound(error)
+        this.#failBatch(error)
         // Reject the operations on the store's other keys that are waiting for the semaphore too. During an outage,
         // each group of them would otherwise wait for another timeout.
         if (errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient)
@@ -126,11 +126,11 @@ export class KeyQueue {
     onEmpty()
   }
 
-  async #runRound(): Promise<void> {
-    this.#roundSize = this.#pendingOperations.length
+  async #runBatch(): Promise<void> {
+    this.#batchSize = this.#pendingOperations.length
     const { operation } = this.#pendingOperations[0] as PendingOperation
     const { kind } = operation
-    if (kind === 'update' && operation.seen !== undefined && this.#roundSize === 1) {
+    if (kind === 'update' && operation.seen !== undefined && this.#batchSize === 1) {
       const { value, outcomes } = this.#applyOperations(operation.seen)
       // Try the write with the item that the caller read earlier. Only a write verifies that this item is still
       // current, so an update that would change nothing must read the current value instead.
@@ -143,16 +143,16 @@ export class KeyQueue {
       const { value, outcomes } = this.#applyOperations(undefined)
       await this.#writeChange({ value })
       this.#settleOperations(outcomes)
-    } else if (kind === 'delete' && this.#roundSize === 1) {
+    } else if (kind === 'delete' && this.#batchSize === 1) {
       this.#settleOperations([{ result: (await this.#writeChange({ value: undefined })).isDone }])
     } else {
       const found = await this.#deps.engine.get(this.#deps.store, this.#key)
       // Reads at the front of the queue don't need to wait for the writes behind them.
       let reads = 0
-      while (reads < this.#roundSize && this.#pendingOperations[reads]?.operation.kind === 'get') reads++
+      while (reads < this.#batchSize && this.#pendingOperations[reads]?.operation.kind === 'get') reads++
       for (const { resolve } of this.#pendingOperations.splice(0, reads)) resolve(found)
-      this.#roundSize -= reads
-      if (this.#roundSize > 0 && this.#pendingOperations[0]?.operation.kind !== 'set') await this.#compareAndSet(found)
+      this.#batchSize -= reads
+      if (this.#batchSize > 0 && this.#pendingOperations[0]?.operation.kind !== 'set') await this.#compareAndSet(found)
     }
   }
 
@@ -163,21 +163,21 @@ export class KeyQueue {
     for (let found = first, conflicts = 0; conflicts < maxConflicts; conflicts++) {
       const { value, outcomes } = this.#applyOperations(found)
       if (isSameValue(value, found)) {
-        if (hasClaimed) await this.#releaseClaim(startedAt, found)
+        if (hasClaimed) await this.#releaseReservation(startedAt, found)
         return this.#settleOperations(outcomes)
       }
       // If the write conflicts, it returns a value that was read after this point, so all operations queued so far can
       // safely join the retry.
-      this.#roundSize = this.#pendingOperations.length
-      const claim = conflicts > 0 && clock.wall() - startedAt >= claimAfterMs ? startedAt : undefined
+      this.#batchSize = this.#pendingOperations.length
+      const claim = conflicts > 0 && clock.wall() - startedAt >= reserveKeyAfterMs ? startedAt : undefined
       const result = await this.#writeChange({ value, revision: found?.revision ?? 0, claim })
       if (result.isDone) {
         // A value that replaces an expired one keeps the key's reservation, so release it explicitly.
-        if (hasClaimed && found === undefined) await this.#releaseClaim(startedAt)
+        if (hasClaimed && found === undefined) await this.#releaseReservation(startedAt)
         return this.#settleOperations(outcomes)
       }
       hasClaimed ||= claim !== undefined
-      if (this.#deps.engine.changeInPlace !== undefined) return this.#changeInPlace()
+      if (this.#deps.engine.changeInPlace !== undefined) return this.#updateInTransaction()
       found = result.found
     }
     const message = `other processes changed the key ${describeValue(this.#key)} first, ${maxConflicts} times in a row`
@@ -188,7 +188,7 @@ export class KeyQueue {
    * Releases this update's reservation of the key, so that other processes don't have to wait for it to expire. Only a
    * write to a live value releases a reservation, so the value is rewritten unchanged.
    */
-  async #releaseClaim(claim: number, known?: Item): Promise<void> {
+  async #releaseReservation(claim: number, known?: Item): Promise<void> {
     try {
       let found = known ?? (await this.#deps.engine.get(this.#deps.store, this.#key))
       for (let tries = 0; found !== undefined && tries < maxReleaseAttempts; tries++) {
@@ -207,9 +207,9 @@ export class KeyQueue {
    * Applies the operations inside the write transaction. Writers to a directory queue are serialized, so
    * compare-and-set would always lose to a busy process.
    */
-  async #changeInPlace(): Promise<void> {
+  async #updateInTransaction(): Promise<void> {
     let outcomes: readonly OperationResult[] = []
-    this.#roundSize = this.#pendingOperations.length
+    this.#batchSize = this.#pendingOperations.length
     await this.#deps.engine.changeInPlace?.(this.#deps.store, this.#key, (found) => {
       const draft = this.#applyOperations(found)
       outcomes = draft.outcomes
@@ -226,10 +226,10 @@ export class KeyQueue {
    * Handles a failed round by rejecting the writes that it sent. Its other operations had no effect, so after a
    * transient failure they are retried in the next round, and otherwise they are rejected as unsent.
    */
-  #failRound(error: unknown): void {
+  #failBatch(error: unknown): void {
     const [{ isTransient }, forUnsent] = [getFailureInfo(error), markUnsent(error)]
     const kept: PendingOperation[] = []
-    this.#pendingOperations.splice(0, this.#roundSize).forEach((waiting, at) => {
+    this.#pendingOperations.splice(0, this.#batchSize).forEach((waiting, at) => {
       if (at < (this.#appliedCount ?? Infinity) && waiting.operation.kind !== 'get') waiting.reject(error)
       else if (isTransient) kept.push(waiting)
       else waiting.reject(forUnsent)
@@ -241,7 +241,7 @@ export class KeyQueue {
     const outcomes: OperationResult[] = []
     let value = found
     let bytes = 0
-    for (const { operation } of this.#pendingOperations.slice(0, Math.min(this.#roundSize, maxRoundOperations))) {
+    for (const { operation } of this.#pendingOperations.slice(0, Math.min(this.#batchSize, maxBatchOperations))) {
       if (operation.kind === 'update') {
         try {
           const [next, result] = operation.apply(value)
@@ -254,7 +254,7 @@ export class KeyQueue {
         outcomes.push({ result: operation.kind === 'delete' ? value !== undefined : value })
         if (operation.kind !== 'get') value = operation.kind === 'set' ? operation.value : undefined
       }
-      if ((bytes += value?.bytes.length ?? 0) >= maxRoundBytes) break
+      if ((bytes += value?.bytes.length ?? 0) >= maxBatchBytes) break
     }
     this.#appliedCount = outcomes.length
     return { value, outcomes }

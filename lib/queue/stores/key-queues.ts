@@ -10,7 +10,7 @@ import { Semaphore } from '../../common/async/semaphore.js'
  * Limits the number and total size of each store's concurrent reads and writes. Otherwise, a burst would become one
  * long commit, or one large message to the engine's thread, and delay jobs, locks and other stores.
  */
-const roundLimits = { maxHolders: 1_000, maxWeight: 4 << 20 }
+const storeConcurrencyLimits = { maxHolders: 1_000, maxWeight: 4 << 20 }
 
 /** How long to wait for pending operations when the queue is closed. */
 const shutdownTimeoutMs = 5_000
@@ -52,14 +52,14 @@ export class KeyQueues {
   }
 
   /** Runs an operation that affects many keys, and makes {@link KeyQueues.drain} wait for it. */
-  track(run: () => Promise<void>): Promise<void> {
+  trackBulkOperation(run: () => Promise<void>): Promise<void> {
     const running = run()
     this.#bulkOperations.add(running)
     return running.finally(() => this.#bulkOperations.delete(running))
   }
 
   /** Resolves when all currently pending operations on a store's keys have finished. */
-  async settled(store: string): Promise<void> {
+  async waitForPending(store: string): Promise<void> {
     await Promise.allSettled(
       Array.from(this.#activeStores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),
     )
@@ -67,13 +67,16 @@ export class KeyQueues {
 
   /** Resolves when the currently pending operations have finished, or after five seconds. */
   async drain(): Promise<void> {
-    const ends = [...this.#bulkOperations, ...Array.from(this.#activeStores.keys(), (store) => this.settled(store))]
+    const ends = [
+      ...this.#bulkOperations,
+      ...Array.from(this.#activeStores.keys(), (store) => this.waitForPending(store)),
+    ]
     await settledWithin(createRefTimers(this.clock), shutdownTimeoutMs, ends)
   }
 
   #activateStore(store: string): ActiveStore {
     const engine = requireCapability(this.engine, 'stores', 'queue.store()')
-    const limit = new Semaphore(roundLimits)
+    const limit = new Semaphore(storeConcurrencyLimits)
     const active = { engine, store, clock: this.clock, limit, queues: new Map<string, KeyQueue>() }
     this.#activeStores.set(store, active)
     return active

@@ -5,7 +5,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { checkTimestamp } from '../../common/time/times.js'
 import { requireCapability } from '../capabilities.js'
 import type { EngineStores, Item, ItemValue } from '../engine.js'
-import { failAfterWrite } from '../failures.js'
+import { rethrowAsMaybeExecuted } from '../failures.js'
 import type { KeyQueues } from './key-queues.js'
 import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.js'
 
@@ -15,7 +15,7 @@ import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.
  *
  * @internal
  */
-export const seenItem = Symbol('seen item')
+export const cachedItemSymbol = Symbol('seen item')
 
 /**
  * A key-value store shared by all processes that use a queue. Open one with {@link Queue.store}. Each key is
@@ -120,7 +120,7 @@ export class Store<V = unknown> {
       }
       return [this.#encode(next, expiry ?? old?.expiresAt ?? Infinity), next]
     }
-    const item = (change as { [seenItem]?: Item | ItemValue })[seenItem]
+    const item = (change as { [cachedItemSymbol]?: Item | ItemValue })[cachedItemSymbol]
     // An item has no revision if the read was served from a write that was batched with it. Such an item can't be used
     // for compare-and-set.
     const seen = item !== undefined && 'revision' in item ? item : undefined
@@ -133,7 +133,7 @@ export class Store<V = unknown> {
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
     checkString('prefix', prefix, 0, maxKeyBytes)
-    await this.#keyQueues.settled(this.name)
+    await this.#keyQueues.waitForPending(this.name)
     for (let from: string | undefined = prefix; from !== undefined;) {
       const page: Awaited<ReturnType<EngineStores['keys']>> = await this.#engine.keys({
         store: this.name,
@@ -151,10 +151,11 @@ export class Store<V = unknown> {
    */
   async clear(prefix = ''): Promise<void> {
     checkString('prefix', prefix, 0, maxKeyBytes)
-    await this.#keyQueues.track(async () => {
-      await this.#keyQueues.settled(this.name)
+    await this.#keyQueues.trackBulkOperation(async () => {
+      await this.#keyQueues.waitForPending(this.name)
       const clearPage = (from: string) => this.#engine.clear({ store: this.name, prefix, from })
-      for (let from = await clearPage(prefix); from !== undefined;) from = await clearPage(from).catch(failAfterWrite)
+      for (let from = await clearPage(prefix); from !== undefined;)
+        from = await clearPage(from).catch(rethrowAsMaybeExecuted)
     })
   }
 

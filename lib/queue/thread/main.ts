@@ -27,7 +27,7 @@ const heldDeliveries = new Map<number, Delivery>()
  * number.
  */
 const locks = new Map<number, EngineLock>()
-const lockWaits = new Map<number, AbortController>()
+const lockAbortControllers = new Map<number, AbortController>()
 
 const reportBatcher = new MessageBatcher<ThreadReport>(port)
 const report = (what: ThreadReport): void => reportBatcher.send(what)
@@ -62,14 +62,14 @@ async function callWithDelivery(
 /** Waits for a lock. Resolves to its fencing token, or to undefined if the wait was aborted. */
 async function lock(engine: Engine, serial: number, name: string): Promise<number | undefined> {
   const wait = new AbortController()
-  lockWaits.set(serial, wait)
+  lockAbortControllers.set(serial, wait)
   try {
     const lost = (why: string): void => report({ kind: 'lost', lock: serial, why })
     const found = await engine.locks?.lock({ name, signal: wait.signal, lost })
     if (found !== undefined) locks.set(serial, found)
     return found?.token
   } finally {
-    lockWaits.delete(serial)
+    lockAbortControllers.delete(serial)
   }
 }
 
@@ -114,7 +114,7 @@ function createCallbackHandlers(engine: Engine): CallbackHandlers {
       watches.delete(serial)
     },
     lock: ([name], serial) => lock(engine, serial, name),
-    stopLocking: async ([serial]) => lockWaits.get(serial)?.abort(),
+    stopLocking: async ([serial]) => lockAbortControllers.get(serial)?.abort(),
     unlock: async ([serial]) => {
       await locks.get(serial)?.release()
       locks.delete(serial)

@@ -20,7 +20,7 @@ type MethodEntry =
 export type EngineMethods = Omit<{ [Entry in MethodEntry as Entry[0]]: Entry[1] }, 'random' | 'stores.changeInPlace'>
 export type MethodPath = keyof EngineMethods
 
-type PathsTaking<Argument> = {
+type MethodPathsWithArgument<Argument> = {
   [Path in MethodPath]: [Extract<Parameters<EngineMethods[Path]>[number], Argument>] extends [never] ? never : Path
 }[MethodPath]
 
@@ -28,8 +28,8 @@ type PathsTaking<Argument> = {
  * The paths of methods that need special code in the client, because they take a callback or don't return a promise.
  * This type makes the compiler enforce that.
  */
-export type CustomProxyPath =
-  | PathsTaking<Callback | LockRequest>
+export type CustomProxyMethodPath =
+  | MethodPathsWithArgument<Callback | LockRequest>
   | { [Path in MethodPath]: ReturnType<EngineMethods[Path]> extends Promise<unknown> ? never : Path }[MethodPath]
 
 export interface DeliveryRule {
@@ -54,7 +54,7 @@ export const deliveryRules: Readonly<Record<string, DeliveryRule>> = {
   'control.refund': { endsDelivery: () => false },
   'control.begin': { resultIfEnded: false, endsDelivery: (result) => result === false },
   'control.readiness': { resultIfEnded: 'waits', endsDelivery: (result) => result === 'waits' },
-} satisfies Record<PathsTaking<Delivery>, DeliveryRule>
+} satisfies Record<MethodPathsWithArgument<Delivery>, DeliveryRule>
 
 /** Returns the bound methods of an engine and its capabilities, by path. */
 export function collectMethods(engine: Engine): Map<string, AnyMethod> {

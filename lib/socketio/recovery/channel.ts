@@ -14,7 +14,7 @@ export const recoveryTimeoutMs = 5_000
 /**
  * A server is assumed to have discovered all other servers once it has been open, with its peer running, for this long.
  */
-const joinWindowMs = 2_000
+const discoveryWindowMs = 2_000
 
 /**
  * A server's view of the packets sent in its group, included in every recovery message. Messages are ordered, so the
@@ -56,7 +56,7 @@ export class RecoveryChannel {
    * How long after a departed server's last packet its sequence number is still reported to other servers. 0 if
    * recovery is disabled.
    */
-  windowMs = 0
+  positionRetentionMs = 0
   readonly #hub: AdapterHub
   readonly #server: LocalServer
   readonly #sequences: SequenceTracker
@@ -94,7 +94,7 @@ export class RecoveryChannel {
 
   /** Whether this server may not have discovered the others yet. */
   get isJoining(): boolean {
-    return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < joinWindowMs
+    return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < discoveryWindowMs
   }
 
   /** Whether the peer has stopped while other servers keep running, so that their packets no longer arrive. */
@@ -108,7 +108,10 @@ export class RecoveryChannel {
    */
   get positions(): SenderPosition[] {
     const live = new Set(this.#hub.otherLiveServers(this.#server))
-    return [this.#sequences.own, ...this.#sequences.others(([uid, , ageMs]) => live.has(uid) || ageMs < this.windowMs)]
+    return [
+      this.#sequences.ownPosition,
+      ...this.#sequences.otherPositions(([uid, , ageMs]) => live.has(uid) || ageMs < this.positionRetentionMs),
+    ]
   }
 
   /** Sends this server's status to another server, which responds with its own. */
@@ -142,7 +145,7 @@ export class RecoveryChannel {
 
   handleServerLost(uid: string): void {
     for (const { to, end } of this.#pendingRequests.values()) if (to === uid) end()
-    if (this.windowMs === 0 || this.#sequences.lastSequence(uid) === 0) return
+    if (this.positionRetentionMs === 0 || this.#sequences.lastSequence(uid) === 0) return
     // The lost server's last packets may have reached only some servers, so exchange sequence numbers with the others.
     // Wait a microtask first, because if only its message stream restarted, the server reappears immediately.
     queueMicrotask(() => {
@@ -158,7 +161,7 @@ export class RecoveryChannel {
       this.#respondingServers.add(from)
     }
     // Sequence numbers aren't tracked if recovery is disabled.
-    if (this.windowMs === 0) return
+    if (this.positionRetentionMs === 0) return
     this.#sequences.advanceTo(own)
     for (const position of silent)
       if (position[1] > this.#sequences.lastSequence(position[0])) this.#expectPackets(position)
@@ -182,8 +185,10 @@ export class RecoveryChannel {
 
   #send(to: string, message: Omit<RecoveryMessage, 'status'>, importance: MessageImportance = 'optional'): void {
     const { servers } = this
-    const silent = this.#sequences.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
-    const status: ServerStatus = { own: this.#sequences.own, servers, silent }
+    const silent = this.#sequences.otherPositions(
+      ([uid, , ageMs]) => ageMs < this.positionRetentionMs && !servers.includes(uid),
+    )
+    const status: ServerStatus = { own: this.#sequences.ownPosition, servers, silent }
     this.#hub.respond(this.#server, to, [recoveryMessageType, { ...message, status }], importance)
   }
 }

@@ -40,7 +40,7 @@ export class SequenceTracker {
   readonly #senders = new Map<string, { number: number; at: number }>()
   #sequence = 0
   /** When this server last sent a packet for other servers' clients. Undefined if send times aren't tracked. */
-  #sentAt: number | undefined
+  #lastSentAt: number | undefined
 
   /**
    * @param isTimed whether to track send times, which the caller then reports with
@@ -49,14 +49,14 @@ export class SequenceTracker {
   constructor(uid: string, clock: Clock, isTimed: boolean) {
     this.#uid = uid
     this.#clock = clock
-    if (isTimed) this.#sentAt = -Infinity
+    if (isTimed) this.#lastSentAt = -Infinity
   }
 
   /**
    * The sequence number for this server's next packet. It is consumed only by {@link SequenceTracker.markSent}, so a
    * send that throws leaves no gap.
    */
-  get next(): number {
+  get nextSequence(): number {
     return this.#sequence + 1
   }
 
@@ -66,15 +66,15 @@ export class SequenceTracker {
 
   /** Records the send time of a local packet that other servers' clients may receive. */
   recordSendTime(): void {
-    this.#sentAt = this.#clock.now()
+    this.#lastSentAt = this.#clock.now()
   }
 
-  get own(): SenderPosition {
-    return [this.#uid, this.#sequence, this.#sentAt === undefined ? 0 : this.#clock.now() - this.#sentAt]
+  get ownPosition(): SenderPosition {
+    return [this.#uid, this.#sequence, this.#lastSentAt === undefined ? 0 : this.#clock.now() - this.#lastSentAt]
   }
 
   /** Returns the other servers' positions that satisfy `predicate`. */
-  others(predicate: (position: SenderPosition) => boolean): SenderPosition[] {
+  otherPositions(predicate: (position: SenderPosition) => boolean): SenderPosition[] {
     const now = this.#clock.now()
     return [...this.#senders].map(([uid, { number, at }]): SenderPosition => [uid, number, now - at]).filter(predicate)
   }

@@ -5,7 +5,7 @@ import { decodeMessage, encodeMessage } from '../message.js'
 import { fromPayload, type Payload, toPayload } from '../payload.js'
 import { type PacketGap, type SequenceTracker, untrackedSequence } from './positions.js'
 import { type Audience, type ClientSession, matchesAudience, type StoredPacket } from './session.js'
-import type { SessionTable } from './sessions.js'
+import type { SocketSessionTable } from './sessions.js'
 import type { SessionTransfers } from './transfers.js'
 
 /** A `socketsJoin`, `socketsLeave` or `disconnectSockets` operation, in the form sent to other servers. */
@@ -41,7 +41,7 @@ export class SessionRecorder {
   readonly #uid: string
   readonly #clock: Clock
   readonly #sequences: SequenceTracker
-  readonly #sessions: SessionTable
+  readonly #sessions: SocketSessionTable
   readonly #transfers: SessionTransfers
   /**
    * Called with the number of client connections that were closed because this server missed packets from another
@@ -55,7 +55,7 @@ export class SessionRecorder {
     uid: string,
     clock: Clock,
     positions: SequenceTracker,
-    sessions: SessionTable,
+    sessions: SocketSessionTable,
     transfers: SessionTransfers,
   ) {
     this.#adapter = adapter
@@ -99,14 +99,14 @@ export class SessionRecorder {
     for (const session of sessions) {
       // Skip a session that has moved here from another server, if that server already added this packet. For an
       // untracked packet, that is the case if it is addressed to the session's own socket.
-      if (number === untrackedSequence ? opts.rooms.has(session.sid) : session.hasHandled(uid, number))
+      if (number === untrackedSequence ? opts.rooms.has(session.sid) : session.hasHandledPacket(uid, number))
         alreadyReceived.push(session.sid)
       else add(session)
     }
     if (isAwaited) {
       const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except) }
       this.#transfers.recordChange(
-        (session) => !session.hasHandled(uid, number) && session.isInAudience(audience) && add(session),
+        (session) => !session.hasHandledPacket(uid, number) && session.isInAudience(audience) && add(session),
       )
     }
     const rest =
@@ -124,7 +124,7 @@ export class SessionRecorder {
     if (number !== undefined) this.#trackSequence(uid, number, audience)
     const named = new Set(rooms)
     const apply = (session: ClientSession): void => {
-      if (session.hasHandled(uid, number) || !session.isInAudience(audience)) return
+      if (session.hasHandledPacket(uid, number) || !session.isInAudience(audience)) return
       if (type === MessageType.DISCONNECT_SOCKETS) return this.#sessions.delete(session)
       const kept = [...session.rooms].filter((room) => !named.has(room))
       this.#sessions.update(session, { rooms: new Set(type === MessageType.SOCKETS_JOIN ? [...kept, ...named] : kept) })

@@ -5,7 +5,7 @@ import { recoveryTimeoutMs, type RecoveryChannel } from './channel.js'
 import type { SequenceTracker } from './positions.js'
 import { isOffset, SessionRecorder, toReplayArguments } from './recorder.js'
 import { ClientSession } from './session.js'
-import { SessionTable } from './sessions.js'
+import { SocketSessionTable } from './sessions.js'
 import { SessionLookup } from './session-lookup.js'
 import { SessionTransfers } from './transfers.js'
 
@@ -50,7 +50,7 @@ export class SessionRecovery {
   readonly #adapter: Adapter
   readonly #clock: Clock
   readonly #channel: RecoveryChannel
-  readonly #sessions: SessionTable
+  readonly #sessions: SocketSessionTable
   readonly #lookup: SessionLookup
   readonly #transfers: SessionTransfers
   readonly #maxDisconnectionMs: number
@@ -67,13 +67,13 @@ export class SessionRecovery {
     this.#channel = channel
     this.#maxDisconnectionMs = connectionStateRecovery ? connectionStateRecovery.maxDisconnectionDuration : 0
     this.#heartbeatTimeoutMs = pingInterval + pingTimeout
-    this.#sessions = new SessionTable(clock, this.#heartbeatTimeoutMs)
+    this.#sessions = new SocketSessionTable(clock, this.#heartbeatTimeoutMs)
     this.#transfers = new SessionTransfers(clock, channel, positions, this.#sessions, ({ sid }) =>
       this.#disconnectSocket(sid),
     )
     this.#lookup = new SessionLookup(uid, channel, (pid) => this.#hasSession(pid))
     this.recorder = new SessionRecorder(adapter, uid, clock, positions, this.#sessions, this.#transfers)
-    channel.windowMs = this.#maxDisconnectionMs + this.#heartbeatTimeoutMs
+    channel.positionRetentionMs = this.#maxDisconnectionMs + this.#heartbeatTimeoutMs
     channel.handlers.set('take', (pids: string[], from) => this.#acceptHandoff(from, pids))
   }
 
@@ -81,7 +81,7 @@ export class SessionRecovery {
    * Called when a socket joins a room. This is how new sockets are detected, because a socket joins its own room just
    * before the `connect` event.
    */
-  handleJoin(sid: string): void {
+  handleRoomJoin(sid: string): void {
     const { nsp } = this.#adapter
     if (nsp.sockets.has(sid) && this.#sessions.bySid(sid)?.state !== 'connected') {
       // Prepend the listener each time, so that it runs before the application's `connect` listeners, even if the
@@ -102,7 +102,7 @@ export class SessionRecovery {
    * Called when a socket is removed. Discards its session unless Socket.IO has persisted it, because the socket was
    * otherwise disconnected deliberately or rejected by a middleware.
    */
-  handleRemoved(sid: string): void {
+  handleSocketRemoved(sid: string): void {
     const session = this.#sessions.bySid(sid)
     if (session !== undefined && session.state !== 'away') this.#sessions.delete(session)
   }
@@ -141,7 +141,7 @@ export class SessionRecovery {
    * Invalidates all sessions when the peer restarts, because they lack the packets that other servers sent while it was
    * stopped. Waiting for a sequence gap to reveal this isn't safe, since a client could reconnect first.
    */
-  handleRejoin(): void {
+  handlePeerRestart(): void {
     for (const session of this.#sessions.all()) {
       if (session.state === 'connected') session.mayHaveGaps = true
       else this.#sessions.delete(session)

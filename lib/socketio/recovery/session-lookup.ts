@@ -20,7 +20,7 @@ export interface LookupResult {
  * Maximum number of sessions looked up in one batch of requests (a round). Their missed packets are all replayed in one
  * event loop iteration, and blocking the event loop for too long would make the server look dead.
  */
-const maxSessionsPerRound = 50
+const maxSessionsPerBatch = 50
 
 /**
  * Asks all servers which of them holds a session. Concurrent lookups are batched into rounds, so that many reconnecting
@@ -29,8 +29,8 @@ const maxSessionsPerRound = 50
 export class SessionLookup {
   readonly #uid: string
   readonly #channel: RecoveryChannel
-  #lastRound: Promise<LookupResult | undefined> = Promise.resolve(undefined)
-  #nextRound: { readonly pids: string[]; readonly result: Promise<LookupResult | undefined> } | undefined
+  #lastBatchResult: Promise<LookupResult | undefined> = Promise.resolve(undefined)
+  #nextBatch: { readonly pids: string[]; readonly result: Promise<LookupResult | undefined> } | undefined
 
   /** @param hasSession whether this server holds a session, or is about to receive it */
   constructor(uid: string, channel: RecoveryChannel, hasSession: (pid: string) => boolean) {
@@ -44,20 +44,20 @@ export class SessionLookup {
    * server didn't respond, although this server or another one considers it alive.
    */
   find(pid?: string): Promise<LookupResult | undefined> {
-    if (this.#nextRound === undefined || this.#nextRound.pids.length === maxSessionsPerRound) {
+    if (this.#nextBatch === undefined || this.#nextBatch.pids.length === maxSessionsPerBatch) {
       const pids: string[] = []
-      const isOverflow = this.#nextRound !== undefined
-      const result = this.#lastRound.then((previous) => {
-        if (this.#nextRound?.pids === pids) this.#nextRound = undefined
+      const isOverflow = this.#nextBatch !== undefined
+      const result = this.#lastBatchResult.then((previous) => {
+        if (this.#nextBatch?.pids === pids) this.#nextBatch = undefined
         // If the previous round of lookups failed, fail the rounds queued behind it too, so that they don't each wait
         // for the same unresponsive server.
         return isOverflow && previous === undefined ? undefined : this.#queryServers(pids)
       })
-      this.#nextRound = { pids, result }
-      this.#lastRound = result.catch(() => undefined)
+      this.#nextBatch = { pids, result }
+      this.#lastBatchResult = result.catch(() => undefined)
     }
-    if (pid !== undefined) this.#nextRound.pids.push(pid)
-    return this.#nextRound.result
+    if (pid !== undefined) this.#nextBatch.pids.push(pid)
+    return this.#nextBatch.result
   }
 
   async #queryServers(pids: readonly string[]): Promise<LookupResult | undefined> {

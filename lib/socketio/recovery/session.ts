@@ -69,7 +69,7 @@ export class ClientSession {
     return matchesAudience(audience, this.rooms)
   }
 
-  hasHandled(uid: string, number: number | undefined): boolean {
+  hasHandledPacket(uid: string, number: number | undefined): boolean {
     return number !== undefined && number <= (this.handledSequences?.get(uid) ?? 0)
   }
 
@@ -78,7 +78,7 @@ export class ClientSession {
    * affect this client.
    */
   mayNeedPackets(uid: string, number: number, sentAt: number): boolean {
-    return this.since <= sentAt && !this.hasHandled(uid, number)
+    return this.since <= sentAt && !this.hasHandledPacket(uid, number)
   }
 
   /**
@@ -92,7 +92,7 @@ export class ClientSession {
     return count > 0
   }
 
-  dropBefore(time: number): void {
+  dropPacketsBefore(time: number): void {
     const kept = this.packets.findIndex(({ at }) => at >= time)
     this.#dropOldestPackets(kept < 0 ? this.packets.length : kept)
   }

@@ -5,9 +5,9 @@ import type { Audience, ClientSession } from './session.js'
 const sweepIntervalMs = 5_000
 
 /** The sessions that one server holds. No other server has a copy of them. */
-export class SessionTable {
+export class SocketSessionTable {
   readonly #clock: Clock
-  readonly #heartbeatMs: number
+  readonly #heartbeatTimeoutMs: number
   readonly #byPid = new Map<string, ClientSession>()
   readonly #bySid = new Map<string, ClientSession>()
   /** The sessions without a connected socket, which aren't listed in Socket.IO's own rooms. */
@@ -21,7 +21,7 @@ export class SessionTable {
    */
   constructor(clock: Clock, heartbeatMs: number) {
     this.#clock = clock
-    this.#heartbeatMs = heartbeatMs
+    this.#heartbeatTimeoutMs = heartbeatMs
   }
 
   all(): ClientSession[] {
@@ -94,7 +94,7 @@ export class SessionTable {
     const now = this.#clock.now()
     for (const session of this.#byPid.values()) {
       if (this.#isExpired(session, now)) this.delete(session)
-      else if (session.until < now) session.dropBefore(now - this.#heartbeatMs)
+      else if (session.until < now) session.dropPacketsBefore(now - this.#heartbeatTimeoutMs)
     }
     this.#cancelSweep = this.#byPid.size === 0 ? undefined : this.#clock.after(sweepIntervalMs, () => this.#sweep())
   }

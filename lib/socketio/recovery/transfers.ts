@@ -3,7 +3,7 @@ import { recoveryTimeoutMs, type RecoveryChannel } from './channel.js'
 import { SessionPacker, type SessionBatch, unpackSessions } from './session-batch.js'
 import type { SenderPosition, SequenceTracker } from './positions.js'
 import type { ClientSession } from './session.js'
-import type { SessionTable } from './sessions.js'
+import type { SocketSessionTable } from './sessions.js'
 import type { LookupResult } from './session-lookup.js'
 
 /**
@@ -35,7 +35,7 @@ interface PendingChange {
 const catchUpTimeoutMs = recoveryTimeoutMs - 1_000
 const pollIntervalMs = 5
 /** How long a packet without a sequence number may still be in flight to one server after it has reached another. */
-const unsequencedWindowMs = 30_000
+const unsequencedPacketWindowMs = 30_000
 
 /**
  * Moves sessions from one server to another, ensuring that each packet is added to a session by exactly one of the two
@@ -45,24 +45,24 @@ export class SessionTransfers {
   readonly #clock: Clock
   readonly #channel: RecoveryChannel
   readonly #sequences: SequenceTracker
-  readonly #sessions: SessionTable
+  readonly #sessions: SocketSessionTable
   readonly #disconnect: (session: ClientSession) => void
   /** The private IDs of the sessions that are being transferred here. */
   readonly #incomingPids = new Set<string>()
   /** The claims that are about to be sent, keyed by the server that holds the sessions. */
-  readonly #pendingClaimsByHolder = new Map<
+  readonly #pendingClaimsByServer = new Map<
     string,
     { readonly claims: SessionClaim[]; readonly result: Promise<boolean> }
   >()
   #lastChange: PendingChange = {}
-  #lastUnsequencedAt = -Infinity
+  #lastUnsequencedPacketAt = -Infinity
 
   /** @param disconnect closes a session's socket, which changes the session's state to `away` */
   constructor(
     clock: Clock,
     channel: RecoveryChannel,
     positions: SequenceTracker,
-    sessions: SessionTable,
+    sessions: SocketSessionTable,
     disconnect: (session: ClientSession) => void,
   ) {
     this.#clock = clock
@@ -92,7 +92,7 @@ export class SessionTransfers {
    * session.
    */
   recordUnsequencedPacket(): void {
-    this.#lastUnsequencedAt = this.#clock.now()
+    this.#lastUnsequencedPacketAt = this.#clock.now()
   }
 
   /**
@@ -101,18 +101,18 @@ export class SessionTransfers {
    * arrived.
    */
   fetch(holder: string, wanted: readonly SessionClaim[], lookup: LookupResult): Promise<boolean> {
-    let batch = this.#pendingClaimsByHolder.get(holder)
+    let batch = this.#pendingClaimsByServer.get(holder)
     if (batch === undefined) {
       const claims: SessionClaim[] = []
       batch = { claims, result: Promise.resolve().then(() => this.#sendClaims(holder, claims, lookup)) }
-      this.#pendingClaimsByHolder.set(holder, batch)
+      this.#pendingClaimsByServer.set(holder, batch)
     }
     batch.claims.push(...wanted)
     return batch.result
   }
 
   async #sendClaims(holder: string, wanted: readonly SessionClaim[], { silent }: LookupResult): Promise<boolean> {
-    this.#pendingClaimsByHolder.delete(holder)
+    this.#pendingClaimsByServer.delete(holder)
     const claims = wanted.filter(([pid]) => !this.#incomingPids.has(pid))
     const first = this.#lastChange
     const askedAt = this.#clock.now()
@@ -123,7 +123,7 @@ export class SessionTransfers {
       positions,
     } satisfies ClaimRequest)
     for (const [pid] of claims) this.#incomingPids.delete(pid)
-    if (response?.body === undefined || this.#hasRecentUnsequenced) return false
+    if (response?.body === undefined || this.#areTransfersSuspended) return false
     for (const session of unpackSessions(response.body, askedAt)) {
       this.#sessions.add(session)
       for (let each = first.next; each !== undefined; each = each.next) {
@@ -169,8 +169,8 @@ export class SessionTransfers {
     return undefined
   }
 
-  get #hasRecentUnsequenced(): boolean {
-    return this.#clock.now() - this.#lastUnsequencedAt < unsequencedWindowMs
+  get #areTransfersSuspended(): boolean {
+    return this.#clock.now() - this.#lastUnsequencedPacketAt < unsequencedPacketWindowMs
   }
 
   async #grantClaims({ claims, positions }: ClaimRequest): Promise<SessionBatch> {
@@ -185,7 +185,7 @@ export class SessionTransfers {
       const session = this.reclaim(claim)
       if (session === undefined) continue
       this.#sessions.delete(session)
-      if (!this.#hasRecentUnsequenced)
+      if (!this.#areTransfersSuspended)
         packer.add(session, this.#getHandledSequences(session, senders), this.#clock.now())
     }
     return packer.batch

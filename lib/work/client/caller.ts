@@ -2,7 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { TelepathineError } from '../../common/errors.js'
 import { toOwnedBytes } from '../../common/codec/values.js'
 import { PendingLimit } from './pending-limit.js'
-import { CallFlag, callFormShift } from '../wire/call-message.js'
+import { CallFlag, callPayloadFormatShift } from '../wire/call-message.js'
 import { type Routing, toWorkerInfo } from '../routing/chooser.js'
 import { CallError, noWorkerError } from '../errors.js'
 import { currentHandler, type HandlerContext } from '../server/handler.js'
@@ -15,14 +15,14 @@ import {
   defaultCallTimeoutMs,
 } from '../options.js'
 import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
-import { encodePayload, type PayloadForm, getPayloadForm } from '../wire/payload.js'
+import { encodePayload, type PayloadFormat, getPayloadFormat } from '../wire/payload.js'
 import type { MessageRouter } from '../wire/message-router.js'
 import { getCallKind, CallTrace, type RequestTrace } from '../tracing.js'
 import type { CallOptions, Gathered, GatherOptions, Selector, ValueStream, WorkerInfo } from '../types.js'
 import { ChunkStream } from './chunks.js'
 import { GatherCollector } from './gather.js'
 import { errorCodeOf } from '../../common/thrown.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * Makes the outgoing calls of one dispatcher. It validates each call, enforces the dispatcher's limits and encodes the
@@ -172,8 +172,8 @@ export class Caller {
 
   /** Encodes an input once, so that it can be reused in calls to several peers. */
   #encodeSharedInput(input: unknown): EncodedInput {
-    const form = getPayloadForm(input)
-    return new EncodedInput(form, toOwnedBytes(encodePayload(input, form, this.#maxPayloadBytes)))
+    const format = getPayloadFormat(input)
+    return new EncodedInput(format, toOwnedBytes(encodePayload(input, format, this.#maxPayloadBytes)))
   }
 
   #startCall(
@@ -195,14 +195,14 @@ export class Caller {
     const startedAt = port.clock.now()
     const dueAt = startedAt + timeoutMs
     const parent = getParentHandler(handler, flags, settings)
-    const form = input instanceof EncodedInput ? input.form : getPayloadForm(input)
+    const format = input instanceof EncodedInput ? input.format : getPayloadFormat(input)
     const trace = sink.trace ?? CallTrace.of(port.name, name, getCallKind(flags))
     const spec: CallSpec = {
       owner: this.limit,
       service: name,
       serviceBytes,
       keyBytes: key,
-      flags: (key === undefined ? flags : flags | CallFlag.keyed) | (form << callFormShift),
+      flags: (key === undefined ? flags : flags | CallFlag.keyed) | (format << callPayloadFormatShift),
       startedAt,
       dueAt: parent === undefined ? dueAt : Math.min(dueAt, parent.dueAt),
       isDeadlineForAdmissionOnly: (flags & CallFlag.push) !== 0 && settings.timeoutMs === undefined,
@@ -213,12 +213,12 @@ export class Caller {
       parent,
       trace,
     }
-    return trace === undefined ? this.#send(spec, input, form) : trace.run(() => this.#send(spec, input, form))
+    return trace === undefined ? this.#send(spec, input, format) : trace.run(() => this.#send(spec, input, format))
   }
 
-  #send(spec: CallSpec, input: unknown, form: PayloadForm): OutgoingCall {
+  #send(spec: CallSpec, input: unknown, format: PayloadFormat): OutgoingCall {
     // Encode last, because the bytes are in a shared scratch buffer that the next encoding overwrites.
-    const bytes = input instanceof EncodedInput ? input.bytes : encodePayload(input, form, this.#maxPayloadBytes)
+    const bytes = input instanceof EncodedInput ? input.bytes : encodePayload(input, format, this.#maxPayloadBytes)
     return this.#router.client.call(spec, bytes)
   }
 
@@ -233,7 +233,7 @@ export class Caller {
       // Copy the bytes, because a small Buffer would keep an entire 8 KiB Node.js buffer pool in memory.
       bytes = new Uint8Array(encodeName('name', name, 'ERR_KEY'))
       if (this.#encodedNames.size >= thresholds.maxServiceNames) {
-        crossings.maxServiceNames++
+        thresholdHits.maxServiceNames++
         this.#encodedNames.clear()
       }
       this.#encodedNames.set(name, bytes)
@@ -256,11 +256,11 @@ export function stoppedError(): TelepathineError {
 }
 
 class EncodedInput {
-  readonly form: PayloadForm
+  readonly format: PayloadFormat
   readonly bytes: Uint8Array
 
-  constructor(form: PayloadForm, bytes: Uint8Array) {
-    this.form = form
+  constructor(format: PayloadFormat, bytes: Uint8Array) {
+    this.format = format
     this.bytes = bytes
   }
 }

@@ -21,7 +21,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
   readonly #calls = new Map<string, CancellableCall>()
   readonly #queue = new IteratorQueue<GatherOutcome<T>>()
   readonly #ended = deferred()
-  #haveAllStarted = false
+  #haveAllCallsStarted = false
   #error: unknown
 
   /** @param need the number of results to collect before canceling the remaining calls */
@@ -60,7 +60,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
     const markDone = (peer: string): void => {
       remaining.delete(peer)
       this.#calls.delete(peer)
-      if (this.#haveAllStarted && remaining.size === 0) this.#end()
+      if (this.#haveAllCallsStarted && remaining.size === 0) this.#end()
     }
     for (const peer of peers) {
       const started = call(peer, {
@@ -84,7 +84,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
       // The call may have already failed synchronously.
       if (remaining.has(peer)) this.#calls.set(peer, started)
     }
-    this.#haveAllStarted = true
+    this.#haveAllCallsStarted = true
     if (remaining.size === 0) this.#end()
   }
 

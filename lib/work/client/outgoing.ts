@@ -31,7 +31,7 @@ export interface ResultSink {
 export interface CallOwner {
   pending: number
   /** Called when one of the owner's calls has ended. */
-  callEnded(): void
+  onCallEnded(): void
 }
 
 /** A session with a worker, from the caller's point of view. */
@@ -44,7 +44,7 @@ export interface OrderedCallQueue {
    */
   requeue(call: OutgoingCall, failure: AttemptFailure): void
   /** Called when the upload of a call's large input has finished or been abandoned. */
-  uploaded(call: OutgoingCall): void
+  onUploadEnded(call: OutgoingCall): void
   /** Removes a call that has settled. */
   remove(call: OutgoingCall): void
 }
@@ -77,8 +77,8 @@ export interface CallSpec {
 export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
   readonly spec: CallSpec
   readonly dueAt: number
-  previousTimed: DeadlineItem | undefined
-  nextTimed: DeadlineItem | undefined
+  previousInBucket: DeadlineItem | undefined
+  nextInBucket: DeadlineItem | undefined
   readonly idempotent: boolean
   isSettled = false
   /** The number of stream chunks received. */
@@ -110,7 +110,7 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
    */
   outputReceiver: FragmentReceiver | undefined
   outputKind: number | undefined = MessageKind.result
-  outputForm = 0
+  outputFormat = 0
   selectorError: TelepathineError | undefined
   /**
    * Only for sticky routing: `stickyQueue` is the call's queue, `sequence` is its position in that queue, and `isHeld`
@@ -153,7 +153,7 @@ export class OutgoingCall implements DeadlineItem, AttemptHistory, RoutedCall {
     this.outputOrder = from.outputOrder
     this.outputReceiver = from.outputReceiver
     this.outputKind = from.outputKind
-    this.outputForm = from.outputForm
+    this.outputFormat = from.outputFormat
     from.session = from.outputReceiver = undefined
     this.session?.outgoing.delete(from)
     this.session?.outgoing.add(this)

@@ -25,7 +25,7 @@ export class PendingLimit {
   readonly #maxPending: number
   readonly #problems: Problems | undefined
   readonly #queue = new Set<QueuedCall>()
-  #cancelStart: (() => void) | undefined
+  #cancelScheduledStart: (() => void) | undefined
 
   constructor(clock: Clock, maxPending: number, problems?: Problems) {
     this.#problems = problems
@@ -91,10 +91,10 @@ export class PendingLimit {
    * Called when a call has ended. Queued calls start in a later event loop iteration, because calls that fail
    * immediately would cause recursion.
    */
-  callEnded(): void {
+  onCallEnded(): void {
     if (this.#queue.size === 0) return
-    this.#cancelStart ??= this.#clock.soon(() => {
-      this.#cancelStart = undefined
+    this.#cancelScheduledStart ??= this.#clock.soon(() => {
+      this.#cancelScheduledStart = undefined
       for (const call of this.#queue) {
         if (this.pending >= this.#maxPending) break
         call.start()
@@ -104,8 +104,8 @@ export class PendingLimit {
 
   /** Fails all queued calls with `ERR_STOPPED`. */
   stop(why: string): void {
-    this.#cancelStart?.()
-    this.#cancelStart = undefined
+    this.#cancelScheduledStart?.()
+    this.#cancelScheduledStart = undefined
     for (const call of this.#queue) call.fail(new TelepathineError('ERR_STOPPED', why))
   }
 

@@ -1,7 +1,7 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { Random } from '../../common/pure/random.js'
 import type { EndpointChooser } from '../routing/chooser.js'
-import { maxFrameBytes, frameHeadBytes } from '../wire/frame.js'
+import { maxFrameBytes, frameHeaderBytes } from '../wire/frame.js'
 import type { OrderedCallQueue, OutgoingCall } from './outgoing.js'
 import { type AttemptFailure, backoffMs, isUnavailable } from './retry.js'
 import type { Endpoint } from '../routing/service-registry.js'
@@ -68,8 +68,8 @@ export class StickyQueue implements OrderedCallQueue {
   readonly #calls = new Set<OutgoingCall>()
   #lastSequence = 0
   /** The highest `sequence` of any call whose attempt has finished and may have been executed. */
-  #executedSequence = 0
-  #lastSent: OutgoingCall | undefined
+  #maxExecutedSequence = 0
+  #lastSentCall: OutgoingCall | undefined
   /**
    * The call whose input is still being sent in fragments. Later calls wait for it, because the worker would admit a
    * small call first.
@@ -81,13 +81,13 @@ export class StickyQueue implements OrderedCallQueue {
    * `#sentInRound` is the number of calls sent since the last round (batch) started, and `#requeuedInRound` is how many
    * of those failed and were requeued.
    */
-  #sentInRound = 0
-  #requeuedInRound = 0
+  #sentInBatch = 0
+  #requeuedInBatch = 0
   /** The maximum number of calls to send in one round (batch). */
   #windowSize = Infinity
   /** The number of consecutive rounds in which every call was requeued. */
-  #failedRounds = 0
-  #delayMs = 0
+  #failedBatches = 0
+  #retryDelayMs = 0
 
   constructor(deps: StickyQueueDeps, onEmpty: () => void) {
     this.#deps = deps
@@ -100,11 +100,11 @@ export class StickyQueue implements OrderedCallQueue {
     call.sequence = ++this.#lastSequence
     call.isHeld = true
     this.#calls.add(call)
-    if (this.#isHolding) return
+    if (this.#isSendingPaused) return
     const endpoint = chooser.choose(call)
     if (endpoint === undefined) return this.#deps.giveUp(call)
     const mayOvertake =
-      this.#lastSent?.session !== undefined && endpoint.pressure >= 1 && chooser.hasMultipleCandidates(call)
+      this.#lastSentCall?.session !== undefined && endpoint.utilization >= 1 && chooser.hasMultipleCandidates(call)
     if (mayOvertake) this.#awaitRejections()
     else this.#send(call, endpoint)
   }
@@ -115,35 +115,35 @@ export class StickyQueue implements OrderedCallQueue {
 
   requeue(call: OutgoingCall, failure: AttemptFailure): void {
     call.isHeld = true
-    this.#requeuedInRound++
-    if (failure.kind === 'lost') this.#executedSequence = Math.max(this.#executedSequence, call.sequence)
-    this.#delayMs = Math.max(this.#delayMs, this.#getRetryDelay(call, failure))
+    this.#requeuedInBatch++
+    if (failure.kind === 'lost') this.#maxExecutedSequence = Math.max(this.#maxExecutedSequence, call.sequence)
+    this.#retryDelayMs = Math.max(this.#retryDelayMs, this.#getRetryDelay(call, failure))
     if (call === this.#uploadingCall) this.#uploadingCall = undefined
-    this.#scheduleNextRound()
+    this.#scheduleNextBatch()
   }
 
-  uploaded(call: OutgoingCall): void {
+  onUploadEnded(call: OutgoingCall): void {
     if (call !== this.#uploadingCall) return
     this.#uploadingCall = undefined
-    this.#scheduleNextRound()
+    this.#scheduleNextBatch()
   }
 
   remove(call: OutgoingCall): void {
     this.#calls.delete(call)
-    if (!call.isHeld) this.#executedSequence = Math.max(this.#executedSequence, call.sequence)
-    if (this.#calls.size > 0) return this.uploaded(call)
+    if (!call.isHeld) this.#maxExecutedSequence = Math.max(this.#maxExecutedSequence, call.sequence)
+    if (this.#calls.size > 0) return this.onUploadEnded(call)
     this.#cancelWait?.()
     this.#onEmpty()
   }
 
-  get #isHolding(): boolean {
+  get #isSendingPaused(): boolean {
     return this.#cancelWait !== undefined || this.#uploadingCall !== undefined
   }
 
   #send(call: OutgoingCall, endpoint: Endpoint): void {
     call.isHeld = false
-    this.#sentInRound++
-    this.#lastSent = call
+    this.#sentInBatch++
+    this.#lastSentCall = call
     if (call.input !== undefined) this.#uploadingCall = call
     this.#deps.send(call, endpoint)
   }
@@ -152,7 +152,7 @@ export class StickyQueue implements OrderedCallQueue {
     const { random } = this.#deps
     if (failure.kind === 'lost') return backoffMs(call.lostAttempts, random)
     if (!isUnavailable(failure)) return 0
-    const ms = Math.max(failure.kind === 'refused' ? failure.retryAfterMs : 0, 2 ** this.#failedRounds)
+    const ms = Math.max(failure.kind === 'refused' ? failure.retryAfterMs : 0, 2 ** this.#failedBatches)
     return Math.min(ms, maxDelayMs) * (0.5 + random.unit() / 2)
   }
 
@@ -160,13 +160,13 @@ export class StickyQueue implements OrderedCallQueue {
    * Schedules the next round of calls. This first waits for the end of the current event loop iteration, because the
    * frame being read may contain more rejections, which can make it unnecessary to probe the worker.
    */
-  #scheduleNextRound(): void {
-    if (!this.#isHolding) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
+  #scheduleNextBatch(): void {
+    if (!this.#isSendingPaused) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
   }
 
   #awaitRejections(): void {
-    const session = this.#lastSent?.session
-    if (session === undefined) return this.#delayRound()
+    const session = this.#lastSentCall?.session
+    if (session === undefined) return this.#sendBatchAfterDelay()
     let isWaiting = true
     const cancel = (): void => {
       isWaiting = false
@@ -175,28 +175,28 @@ export class StickyQueue implements OrderedCallQueue {
     const end = (): void => {
       if (!isWaiting) return
       cancel()
-      this.#delayRound()
+      this.#sendBatchAfterDelay()
     }
     const cancelTimer = this.#deps.clock.after(maxDelayMs, end)
     this.#cancelWait = cancel
     session.probe(end)
   }
 
-  #delayRound(): void {
-    if (this.#delayMs === 0) this.#sendRound()
-    else this.#cancelWait = this.#deps.clock.after(this.#delayMs, () => this.#sendRound())
+  #sendBatchAfterDelay(): void {
+    if (this.#retryDelayMs === 0) this.#sendBatch()
+    else this.#cancelWait = this.#deps.clock.after(this.#retryDelayMs, () => this.#sendBatch())
   }
 
-  #sendRound(): void {
+  #sendBatch(): void {
     this.#adaptWindow()
-    let admittedSequence = this.#executedSequence
+    let admittedSequence = this.#maxExecutedSequence
     for (const { isHeld, sequence } of this.#calls) if (!isHeld) admittedSequence = Math.max(admittedSequence, sequence)
-    let frameBytes = frameHeadBytes
+    let frameBytes = frameHeaderBytes
     // `#cancelWait` is still set, so a call that is made during this loop isn't sent immediately. It is appended to
     // `#calls`, where the loop reaches it.
     for (const call of this.#calls) {
       if (!call.isHeld) continue
-      if (this.#sentInRound >= this.#windowSize || this.#uploadingCall !== undefined) break
+      if (this.#sentInBatch >= this.#windowSize || this.#uploadingCall !== undefined) break
       const endpoint = this.#deps.chooser.choose(call)
       // A call fails instead of being resent if a later call may have been admitted on the same worker. The exception
       // is a retry after a lost attempt, which the caller has allowed by marking the call idempotent.
@@ -206,13 +206,13 @@ export class StickyQueue implements OrderedCallQueue {
         this.#deps.giveUp(call)
         continue
       }
-      if (this.#sentInRound === 0 && this.#calls.size > 1) this.#deps.sessions.find(endpoint.peer)?.flush()
+      if (this.#sentInBatch === 0 && this.#calls.size > 1) this.#deps.sessions.find(endpoint.peer)?.flush()
       frameBytes += call.message.length
-      if (frameBytes > maxFrameBytes && endpoint.pressure >= 1) break
+      if (frameBytes > maxFrameBytes && endpoint.utilization >= 1) break
       this.#send(call, endpoint)
     }
     this.#cancelWait = undefined
-    if (this.#sentInRound > 0 && this.#calls.size > 0) this.#scheduleNextRound()
+    if (this.#sentInBatch > 0 && this.#calls.size > 0) this.#scheduleNextBatch()
   }
 
   /**
@@ -220,11 +220,11 @@ export class StickyQueue implements OrderedCallQueue {
    * admitted all of them.
    */
   #adaptWindow(): void {
-    const admitted = this.#sentInRound - this.#requeuedInRound
-    this.#windowSize = this.#requeuedInRound > 0 ? Math.max(1, admitted) : this.#windowSize * 2
-    this.#failedRounds = this.#requeuedInRound > 0 && admitted <= 0 ? this.#failedRounds + 1 : 0
-    this.#sentInRound = 0
-    this.#requeuedInRound = 0
-    this.#delayMs = 0
+    const admitted = this.#sentInBatch - this.#requeuedInBatch
+    this.#windowSize = this.#requeuedInBatch > 0 ? Math.max(1, admitted) : this.#windowSize * 2
+    this.#failedBatches = this.#requeuedInBatch > 0 && admitted <= 0 ? this.#failedBatches + 1 : 0
+    this.#sentInBatch = 0
+    this.#requeuedInBatch = 0
+    this.#retryDelayMs = 0
   }
 }

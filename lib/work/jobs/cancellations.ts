@@ -12,8 +12,8 @@ import type { RunningJobLookup } from './running-job-lookup.js'
  * The initial and maximum interval for polling other peers to find out whether a canceled job's handler is still
  * running.
  */
-const initialPollMs = 10
-const maxPollMs = 1_000
+const initialPollIntervalMs = 10
+const maxPollIntervalMs = 1_000
 const discardedMessage = 'the job was discarded'
 
 export interface CancellationsDeps {
@@ -42,14 +42,16 @@ export class Cancellations {
     const { control } = store.engine
     // This engine can't look up jobs, so only the job's worker can find it.
     if (control === undefined) {
-      return (await lookup.queryHolder({ token, want: 'cancel', isStored: false })) !== undefined || this.discard(token)
+      return (
+        (await lookup.queryJobWorker({ token, want: 'cancel', isStored: false })) !== undefined || this.discard(token)
+      )
     }
     const bytes = await control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
     if (bytes === undefined) return this.discard(token)
     this.#dropInput(bytes)
     // Also notify the worker directly, because a worker on release 1.1.0 isn't told about cancellations by its queue
     // engine.
-    await lookup.queryHolder({ token, want: 'cancel', isStored: true }).catch(() => undefined)
+    await lookup.queryJobWorker({ token, want: 'cancel', isStored: true }).catch(() => undefined)
     return true
   }
 
@@ -109,7 +111,11 @@ export class Cancellations {
 
   async #waitUntilReleased(token: string, isOver: () => boolean): Promise<void> {
     const { claims, store } = this.#deps
-    for (let ms = initialPollMs; !isOver() && (await claims.isHeldAnywhere(token)); ms = Math.min(2 * ms, maxPollMs)) {
+    for (
+      let ms = initialPollIntervalMs;
+      !isOver() && (await claims.isHeldAnywhere(token));
+      ms = Math.min(2 * ms, maxPollIntervalMs)
+    ) {
       await store.delay(ms)
     }
   }

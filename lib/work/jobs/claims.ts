@@ -29,7 +29,7 @@ export class JobClaims {
    * The tokens of jobs that are running on this peer or waiting for a slot. The set is bounded by the services'
    * `concurrency` options.
    */
-  readonly #heldTokens = new Set<string>()
+  readonly #heldJobTokens = new Set<string>()
   /**
    * The possible duplicate deliveries that this peer has claimed, by token. The map is bounded by the services'
    * `concurrency` options.
@@ -46,20 +46,20 @@ export class JobClaims {
   }
 
   has(token: string): boolean {
-    return this.#heldTokens.has(token) || this.#claimedDeliveries.has(token)
+    return this.#heldJobTokens.has(token) || this.#claimedDeliveries.has(token)
   }
 
   hold(token: string): void {
-    this.#heldTokens.add(token)
+    this.#heldJobTokens.add(token)
   }
 
   release(token: string): void {
-    this.#heldTokens.delete(token)
+    this.#heldJobTokens.delete(token)
   }
 
   /** Releases all jobs, so that other peers can start them. */
   clear(): void {
-    this.#heldTokens.clear()
+    this.#heldJobTokens.clear()
     this.#claimedDeliveries.clear()
   }
 

@@ -1,6 +1,6 @@
 /** Discards the dead letters for a job name in bulk. */
 import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
-import { failAfterWrite } from '../../queue/failures.js'
+import { rethrowAsMaybeExecuted } from '../../queue/failures.js'
 import { parseDiscardOptions, encodeName } from '../options.js'
 import type { Discarded, DiscardOptions } from '../types.js'
 import type { Cancellations } from './cancellations.js'
@@ -45,7 +45,7 @@ export class DeadLetterCleanup {
         count += isDryRun ? tokens.length : await this.#cancellations.discardMany(tokens)
       }
     } catch (error) {
-      if (read > 0 && !isDryRun) failAfterWrite(error)
+      if (read > 0 && !isDryRun) rethrowAsMaybeExecuted(error)
       throw error
     }
     return { count, isCut: false }

@@ -11,7 +11,7 @@ import { logStack } from '../stack-log.js'
 import { ServeTrace } from '../tracing.js'
 import type { JobSettlement } from './settlement.js'
 import { toRejection, runHandler } from '../server/handler.js'
-import { emitSource, type ValueSource, toValueSource } from '../server/sources.js'
+import { emitSourceValues, type ValueSource, toValueSource } from '../server/sources.js'
 import { sleep } from '../../common/async/wait.js'
 import { isInvalidInput } from '../server/validation.js'
 import { isThenable } from '../../common/arguments.js'
@@ -44,7 +44,8 @@ export class JobRunner {
     const { store, settlement } = this.#deps
     const { delivery, job } = call
     const isQuarantined = delivery.isQuarantined === true
-    if ((isQuarantined || parking !== undefined) && !(await this.#unpark(call, parking))) return async () => undefined
+    if ((isQuarantined || parking !== undefined) && !(await this.#requestStartPermission(call, parking)))
+      return async () => undefined
     // The job may have expired while it waited for a slot.
     if (isExpired(job, this.#deps.port.clock)) return () => settlement.settleExpired(delivery, job)
     if (isQuarantined) this.#startQuarantined(delivery)
@@ -118,7 +119,7 @@ export class JobRunner {
       if (isThenable(value)) value = await value
       const source = toValueSource(value)
       if (source !== undefined) {
-        const emit = (): Promise<unknown> => runHandler(call, () => this.#emitAll(call, source))
+        const emit = (): Promise<unknown> => runHandler(call, () => this.#emitAllValues(call, source))
         value = await (trace === undefined ? emit() : trace.resume(emit))
       }
       ended(undefined, undefined)
@@ -137,21 +138,21 @@ export class JobRunner {
    * Yields to the event loop periodically, because an endless iterator would otherwise prevent the job's timeout from
    * firing.
    */
-  #emitAll(call: JobCall, source: ValueSource): Promise<unknown> {
+  #emitAllValues(call: JobCall, source: ValueSource): Promise<unknown> {
     const { port, runner } = this.#deps
     let values = 0
     const emit = async (value: unknown): Promise<void> => {
       await call.emit(value)
       await (++values % maxUnreadValues === 0 ? sleep(port.clock, 1) : runner.yieldIfBlocked())
     }
-    return emitSource({ signal: call.signal, emit }, source, port.clock)
+    return emitSourceValues({ signal: call.signal, emit }, source, port.clock)
   }
 
   /**
    * Asks the engine for permission to start a job that was parked (marked as not yet started) or quarantined. Resolves
    * to false if the engine has already taken the job back from this worker.
    */
-  async #unpark(call: JobCall, parked: Promise<void> | undefined): Promise<boolean> {
+  async #requestStartPermission(call: JobCall, parked: Promise<void> | undefined): Promise<boolean> {
     const { store } = this.#deps
     call.phase = 'unparking'
     await parked

@@ -7,7 +7,7 @@ import { toOwnedBytes } from '../../common/codec/values.js'
 import { CallError } from '../errors.js'
 import { decodeOutcome, decodeStoredValue, maxInlineBytes, jobError, type StoredValue } from './job.js'
 import { newToken } from './token.js'
-import { encodePayload, type PayloadForm, getPayloadForm } from '../wire/payload.js'
+import { encodePayload, type PayloadFormat, getPayloadFormat } from '../wire/payload.js'
 import { retry, type RetryPolicy } from '../../common/async/retry.js'
 import type { Timers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
@@ -91,27 +91,27 @@ export class JobStorage {
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
    */
   storeValue(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
-    const form = getPayloadForm(value)
-    const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
+    const format = getPayloadFormat(value)
+    const bytes = toOwnedBytes(encodePayload(value, format, this.#maxPayloadBytes))
     return bytes.length > maxInlineBytes
-      ? this.#putBlob(form, bytes, role === 'result')
-      : { form, bytes, blob: undefined }
+      ? this.#putBlob(format, bytes, role === 'result')
+      : { format, bytes, blob: undefined }
   }
 
-  async #putBlob(form: PayloadForm, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
+  async #putBlob(format: PayloadFormat, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
     const blob = newToken(this.#port.clock.wall(), this.engine.random)
     const put = (): Promise<void> => this.engine.putBlob(blob, bytes, isResult)
     await (isResult ? this.withRetry(put) : put())
-    return { form, bytes: new Uint8Array(0), blob }
+    return { format, bytes: new Uint8Array(0), blob }
   }
 
   /** Encodes an input like {@link JobStorage.storeValue}, but leaves it to the caller to store the blob. */
   prepareInput(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
-    const form = getPayloadForm(value)
-    const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
-    if (bytes.length <= maxInlineBytes) return { input: { form, bytes, blob: undefined } }
+    const format = getPayloadFormat(value)
+    const bytes = toOwnedBytes(encodePayload(value, format, this.#maxPayloadBytes))
+    if (bytes.length <= maxInlineBytes) return { input: { format, bytes, blob: undefined } }
     const id = newToken(this.#port.clock.wall(), this.engine.random)
-    return { input: { form, bytes: new Uint8Array(0), blob: id }, blob: { id, bytes } }
+    return { input: { format, bytes: new Uint8Array(0), blob: id }, blob: { id, bytes } }
   }
 
   /** Deletes a value's blob, if it has one, after the record that refers to it has been removed. */

@@ -6,9 +6,9 @@
  * `lib/queue/attempts.ts`.
  */
 import { type ErrorCode, errorCodes, TelepathineError } from '../../common/errors.js'
-import { decodeViews, encodeFields, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
+import { decodeWithoutCopying, encodeFields, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { CallError, RemoteError } from '../errors.js'
-import { decodePayload, PayloadForm } from '../wire/payload.js'
+import { decodePayload, PayloadFormat } from '../wire/payload.js'
 import { encodeErrorRecord, type ErrorRecord, readErrorRecord } from '../wire/error-record.js'
 
 const formatVersion = 1
@@ -26,11 +26,11 @@ const maxRecordBytes = 1 << 20
  */
 export const maxInlineBytes = 256 << 10
 
-const payloadForms: ReadonlySet<unknown> = new Set(Object.values(PayloadForm))
+const payloadFormats: ReadonlySet<unknown> = new Set(Object.values(PayloadFormat))
 
 /** A job's input or result, in its stored form. */
 export interface StoredValue {
-  readonly form: PayloadForm
+  readonly format: PayloadFormat
   /** The encoded value. Empty if the value is stored as a blob. */
   readonly bytes: Uint8Array
   /** The blob's ID, or undefined if the value is stored inline. */
@@ -95,11 +95,11 @@ export function encodeJob(job: JobRecord): Uint8Array {
     expiresAt,
     enqueuedAt,
     trace,
-    input: { form, bytes, blob },
+    input: { format, bytes, blob },
     after,
   } = job
   const jobVersion = after === undefined ? formatVersion : versionWithPredecessors
-  const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob]
+  const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, format, bytes, blob]
   if (after !== undefined) fields.push(timeoutMs, ...after)
   else if (timeoutMs !== undefined) fields.push(timeoutMs)
   return toOwnedBytes(encodeFields(fields, maxRecordBytes))
@@ -108,8 +108,8 @@ export function encodeJob(job: JobRecord): Uint8Array {
 /** Decodes a job record. Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeJob(stored: Uint8Array): JobRecord | undefined {
   const fields = decodeRecordFields(stored, versionWithPredecessors)
-  const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob, timeout] = fields
-  const input = readStoredValue(form, bytes, blob)
+  const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, format, bytes, blob, timeout] = fields
+  const input = readStoredValue(format, bytes, blob)
   if (input === undefined || typeof from !== 'string' || !isOptionalString(key)) return undefined
   if (!isCount(attempts) || !isCount(backoffMs) || typeof expiresAt !== 'number' || typeof enqueuedAt !== 'number') {
     return undefined
@@ -125,8 +125,8 @@ export function decodeJob(stored: Uint8Array): JobRecord | undefined {
 export function encodeOutcome(outcome: JobOutcome): Uint8Array {
   const { isDone, peer, attempt } = outcome
   if (isDone) {
-    const { form, bytes, blob } = outcome.result
-    return toOwnedBytes(encodeFields([formatVersion, true, peer, attempt, form, bytes, blob], maxRecordBytes))
+    const { format, bytes, blob } = outcome.result
+    return toOwnedBytes(encodeFields([formatVersion, true, peer, attempt, format, bytes, blob], maxRecordBytes))
   }
   const { code, message, record } = outcome
   const encode = (some: ErrorRecord | undefined): Uint8Array =>
@@ -148,11 +148,11 @@ export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
 }
 
 /** Decodes an input or result. If the value is stored as a blob, pass the blob's bytes as `blob`. */
-export function decodeStoredValue({ form, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
+export function decodeStoredValue({ format, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
   // Copy a raw binary value. User code may read its entire underlying `buffer`, which would otherwise expose the rest
   // of the record.
-  const source = blob ?? (form === PayloadForm.encoded ? bytes : Buffer.from(bytes))
-  return decodePayload(source, form, 0, source.length)
+  const source = blob ?? (format === PayloadFormat.encoded ? bytes : Buffer.from(bytes))
+  return decodePayload(source, format, 0, source.length)
 }
 
 /** Creates the error that users receive for a failed job. */
@@ -170,7 +170,7 @@ export function jobError({ code, message, peer, record, attempt }: JobFailure): 
 /** @param latest the newest format version that the caller understands */
 function decodeRecordFields(stored: Uint8Array, latest = formatVersion): readonly unknown[] {
   try {
-    const fields = decodeViews(stored)
+    const fields = decodeWithoutCopying(stored)
     if (Array.isArray(fields) && (fields[0] === formatVersion || fields[0] === latest)) return fields
   } catch {
     // The bytes are malformed.
@@ -178,9 +178,9 @@ function decodeRecordFields(stored: Uint8Array, latest = formatVersion): readonl
   return []
 }
 
-function readStoredValue(form: unknown, bytes: unknown, blob: unknown): StoredValue | undefined {
-  if (!payloadForms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalString(blob)) return undefined
-  return { form: form as PayloadForm, bytes, blob }
+function readStoredValue(format: unknown, bytes: unknown, blob: unknown): StoredValue | undefined {
+  if (!payloadFormats.has(format) || !(bytes instanceof Uint8Array) || !isOptionalString(blob)) return undefined
+  return { format: format as PayloadFormat, bytes, blob }
 }
 
 function isOptionalString(value: unknown): value is string | undefined {

@@ -21,7 +21,7 @@ export class MissingConsumerCheck {
   /** The scheduled check for each job name. It looks at whichever job with that name is due first. */
   readonly #pendingChecks = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
   /** Job names that have already caused a warning, or that have a worker outside the cluster. */
-  readonly #decidedNames = new Set<string>()
+  readonly #checkedJobNames = new Set<string>()
 
   constructor(port: PeerPort, registry: ServiceRegistry, engine: Engine) {
     this.#port = port
@@ -30,7 +30,7 @@ export class MissingConsumerCheck {
   }
 
   handleEnqueue(name: string, token: string, delayMs = 0): void {
-    if (this.#decidedNames.has(name) || !this.#isServedOnlyForCalls(name)) return
+    if (this.#checkedJobNames.has(name) || !this.#isServedOnlyForCalls(name)) return
     const { clock } = this.#port
     const dueAt = clock.now() + delayMs
     const earlier = this.#pendingChecks.get(name)
@@ -60,8 +60,8 @@ export class MissingConsumerCheck {
   #confirm(name: string, token: string): void {
     if (this.#registry.isDurable(name)) return
     const decide = (verdict: ConsumptionStatus): void => {
-      if (verdict === 'unknown' || this.#decidedNames.has(name)) return
-      this.#decidedNames.add(name)
+      if (verdict === 'unknown' || this.#checkedJobNames.has(name)) return
+      this.#checkedJobNames.add(name)
       if (verdict === 'waiting') this.#warn(name)
     }
     // Ignore errors, because queue failures are reported elsewhere.

@@ -18,7 +18,7 @@ export class JobOutcomes {
    * The pending {@link JobOutcomes.wait} calls. Maps each call's `reject` function to the `owner` that was passed to
    * it.
    */
-  readonly #waits = new Map<(why: Error) => void, object>()
+  readonly #pendingWaits = new Map<(why: Error) => void, object>()
 
   constructor(clock: Clock, store: JobStorage, cancellations: Cancellations) {
     this.#clock = clock
@@ -59,7 +59,7 @@ export class JobOutcomes {
       else found(known)
     }
     let unwatch = (): void => undefined
-    this.#waits.set(reject, owner)
+    this.#pendingWaits.set(reject, owner)
     try {
       const watching = engine.watch(token, onNotified)
       // This method may finish before the engine has set up the watch, so remove the watch once it exists.
@@ -80,7 +80,7 @@ export class JobOutcomes {
       })
     } finally {
       isOver = true
-      this.#waits.delete(reject)
+      this.#pendingWaits.delete(reject)
       unwatch()
       cancelTimer()
       offAbort(signal, abortWait)
@@ -89,7 +89,7 @@ export class JobOutcomes {
 
   /** Rejects the waits that belong to `owner`, or all waits if `owner` is undefined. */
   stop(owner: object | undefined, why: TelepathineError): void {
-    for (const [reject, each] of this.#waits) if (owner === undefined || each === owner) reject(why)
+    for (const [reject, each] of this.#pendingWaits) if (owner === undefined || each === owner) reject(why)
   }
 
   async peek(givenToken: string): Promise<Settled | undefined> {

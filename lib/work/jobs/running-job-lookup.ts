@@ -64,7 +64,7 @@ export class RunningJobLookup {
   }
 
   /** Resolves to the response from the peer that holds the job, or undefined if no peer does. */
-  async queryHolder(query: JobQuery): Promise<JobQueryResponse | undefined> {
+  async queryJobWorker(query: JobQuery): Promise<JobQueryResponse | undefined> {
     return (await this.queryAll(query)).find(({ isHeld }) => isHeld)
   }
 

@@ -2,7 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { PeerPort } from '../../peer/port.js'
 import { attemptsMade, computeBackoffMs, hasAttemptsLeft } from '../../queue/attempts.js'
-import type { Counting, Delivery } from '../../queue/engine.js'
+import type { AttemptCounting, Delivery } from '../../queue/engine.js'
 import { RejectionReason } from '../wire/frame.js'
 import { toRejection } from '../server/handler.js'
 import {
@@ -69,7 +69,7 @@ export class JobSettlement {
 
   /** @param job the job's record, or undefined if it can't be decoded */
   settleCancelled(delivery: Delivery, job: JobRecord | undefined): Promise<void> {
-    const input = job?.input ?? { form: 0, bytes: new Uint8Array(0), blob: undefined }
+    const input = job?.input ?? { format: 0, bytes: new Uint8Array(0), blob: undefined }
     return this.#finish(delivery, { input }, this.#createFailure(delivery, 'ERR_ABORTED', cancelledMessage))
   }
 
@@ -216,7 +216,7 @@ export class JobSettlement {
     return outsideRequest(() => this.#port.announcer.announceIn('job', event, job))
   }
 
-  #requeue(delivery: Delivery, delayMs: number, attempt: Counting): Promise<void> {
+  #requeue(delivery: Delivery, delayMs: number, attempt: AttemptCounting): Promise<void> {
     return this.#store.withRetry(() => this.#store.engine.requeue(delivery, delayMs, attempt))
   }
 
@@ -246,7 +246,7 @@ const maxUnreadableDelayMs = 60_000
  * If an unreadable job isn't redelivered to this peer within this time of becoming due, another worker is assumed to
  * have claimed it.
  */
-const assumeTakenAfterMs = 10_000
+const unreadableJobTtlMs = 10_000
 const maxUnreadableJobs = 10_000
 
 /** Tracks the jobs that were delivered to this peer but can't be read because a newer release stored them. */
@@ -267,7 +267,7 @@ export class UnreadableJobs {
   counts(now: number): Map<string, number> {
     const counts = new Map<string, number>()
     for (const [token, { service, dueAt }] of this.#jobs) {
-      if (dueAt + assumeTakenAfterMs < now) this.#jobs.delete(token)
+      if (dueAt + unreadableJobTtlMs < now) this.#jobs.delete(token)
       else counts.set(service, (counts.get(service) ?? 0) + 1)
     }
     return counts

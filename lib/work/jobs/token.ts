@@ -15,7 +15,7 @@ const randomBytes = 12
 /** A pool of random bytes that lasts for many tokens, because each `randomFillSync` call has a fixed overhead. */
 const randomPool = Buffer.alloc(randomBytes * 256)
 let poolBytesLeft = 0
-let lastMs = -1
+let lastPrefixTimeMs = -1
 let lastPrefix = ''
 
 /**
@@ -50,12 +50,12 @@ export function dedupeId(service: string, id: string): string {
 }
 
 function timePrefix(nowMs: number): string {
-  if (nowMs === lastMs) return lastPrefix
+  if (nowMs === lastPrefixTimeMs) return lastPrefix
   let [prefix, rest] = ['', timeOffset + Math.max(0, Math.floor(nowMs))]
   for (let at = 0; at < timeDigits; at++) {
     prefix = digits.charAt(rest % 64) + prefix
     rest = Math.floor(rest / 64)
   }
-  lastMs = nowMs
+  lastPrefixTimeMs = nowMs
   return (lastPrefix = prefix)
 }

@@ -41,7 +41,7 @@ export class UnreachableWorkerCheck {
    * The token to look up next, chosen at random from those passed to {@link checkToken} since the last lookup. Always
    * choosing the first one could mean that some jobs are never checked.
    */
-  readonly #sampledToken = { token: '', polls: 0 }
+  readonly #sampledJob = { token: '', polls: 0 }
   readonly #random: Random
   #hasWarned = false
 
@@ -59,11 +59,11 @@ export class UnreachableWorkerCheck {
   }
 
   /** Like {@link check}, but looks the job up by its token. Never rejects. */
-  async checkToken(token: string): Promise<void> {
+  async checkByJobToken(token: string): Promise<void> {
     const { port, store } = this.#deps
     // An engine that can't list jobs doesn't know which jobs are running.
     if (!this.#canStartCheck || store.engine.lists === undefined) return
-    const sample = this.#sampledToken
+    const sample = this.#sampledJob
     if (randomChance(this.#random, 1 / ++sample.polls)) sample.token = token
     if (port.clock.now() < this.#nextLookupAt) return
     sample.polls = 0

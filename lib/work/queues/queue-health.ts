@@ -8,7 +8,7 @@ const probeIntervalMs = 5_000
 /** How long the queue is reported as failing after its last failure. */
 const problemDurationMs = 2.5 * probeIntervalMs
 /** A token that no job can have, so probes always look up a missing job. */
-const probeToken = 'probe'
+const probeJobToken = 'probe'
 
 /**
  * Reports queue failures as problems on the peer. It also probes the engine periodically, because an idle worker makes
@@ -65,7 +65,7 @@ export class QueueHealth {
     const { engine } = this.#queue
     // Probe by looking up an outcome, because job counts are expensive on JetStream. The exception is RabbitMQ (the
     // only engine without `records`), which serves outcomes from memory, so its job counts are requested instead.
-    const response = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
+    const response = engine.records === undefined ? engine.depths() : engine.outcome(probeJobToken)
     void response.catch(this.reportFailure).finally(() => (this.#overdueIntervals = undefined))
   }
 

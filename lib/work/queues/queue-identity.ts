@@ -57,7 +57,7 @@ export class QueueIdentity implements PeerObserver {
    * the engine can't distinguish them.
    */
   #databaseId = ''
-  #seenAt = 0
+  #identitySeenAt = 0
   #isAdvertised = false
   #isEnded = false
   #cancelTimer: (() => void) | undefined
@@ -87,7 +87,7 @@ export class QueueIdentity implements PeerObserver {
       mayHaveMoved && values?.place ? await values.place().then((it) => it && shortHash(it)) : this.#databaseId
     const isSame = identity === this.#identity && database === this.#databaseId
     if (this.#isEnded || (isSame && this.#isAdvertised)) return stored
-    if (!isSame) this.#seenAt = this.#port.clock.now()
+    if (!isSame) this.#identitySeenAt = this.#port.clock.now()
     this.#identity = identity
     this.#databaseId = database
     this.#advertise()
@@ -206,7 +206,7 @@ export class QueueIdentity implements PeerObserver {
     const { clock } = this.#port
     let waitMs = Infinity
     for (const [peer, other] of this.#findMismatchedPeers()) {
-      const remainingMs = Math.ceil(Math.max(other.seenAt, this.#seenAt) + mismatchDelayMs - clock.now())
+      const remainingMs = Math.ceil(Math.max(other.seenAt, this.#identitySeenAt) + mismatchDelayMs - clock.now())
       if (remainingMs <= 0) this.#reportSharedName(peer, other)
       waitMs = Math.min(waitMs, remainingMs <= 0 ? mismatchDelayMs : remainingMs)
     }

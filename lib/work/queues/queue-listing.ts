@@ -1,5 +1,5 @@
 import type { PeerPort } from '../../peer/port.js'
-import type { EngineDirectory } from '../../queue/engine.js'
+import type { EnginePeerRegistry } from '../../queue/engine.js'
 
 const retryDelayMs = 1_000
 
@@ -9,13 +9,13 @@ const retryDelayMs = 1_000
  */
 export class QueueListing {
   readonly #port: PeerPort
-  readonly #directory: EngineDirectory
+  readonly #directory: EnginePeerRegistry
   readonly #unobserve: () => void
   /** Incremented on each shutdown, so that a registration that completes after the shutdown is ignored. */
   #stopCount = 0
   #cancelTimer: (() => void) | undefined
 
-  constructor(port: PeerPort, directory: EngineDirectory) {
+  constructor(port: PeerPort, directory: EnginePeerRegistry) {
     this.#port = port
     this.#directory = directory
     this.#unobserve = port.observe({ started: () => void this.#announce(), stopping: () => this.#stop() })

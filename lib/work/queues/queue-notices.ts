@@ -14,7 +14,7 @@ import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import { systemKey } from '../../peer/names.js'
 import { highWaterBytes, type PeerObserver, type PeerPort } from '../../peer/port.js'
-import { mayDialWrongSocket, listenerId } from '../listener-id.js'
+import { mayReachWrongSocket, listenerId } from '../listener-id.js'
 import type { EngineNotices, QueueNotice } from '../../queue/engine.js'
 import { readAdvert } from '../routing/adverts.js'
 
@@ -26,13 +26,13 @@ const maxFrameBytes = 64 * 1024
  * `maxTokens` limits the tokens in a frame. `maxNames` limits the job names and the lock names separately, and each
  * name can be about 200 bytes long.
  */
-const maxTokens = 800
-const maxNames = 80
+const maxJobTokensPerFrame = 800
+const maxNamesPerFrame = 80
 /**
  * Sets the batching delay for notifications, which is the number of receivers divided by this value, in milliseconds.
  * Batching limits the number of frames sent in a large cluster.
  */
-const receiversPerMs = 4
+const receiversPerDelayMs = 4
 
 /**
  * Sends and receives queue notifications for one peer. It outlives the queue, because frames may still arrive after the
@@ -45,7 +45,7 @@ export class QueueNotices implements PeerObserver {
    * The engine process ID and listener ID (`site`) that each other peer has advertised, by peer name. Like `#livePeers`
    * and `#failedPeers`, it has at most one entry per cluster member.
    */
-  readonly #processes = new Map<string, { readonly id: string; readonly site: string }>()
+  readonly #processesByPeer = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #livePeers = new Set<string>()
   /**
    * Maps each peer that was declared dead to its engine process ID, until a refused connection confirms that its
@@ -84,7 +84,7 @@ export class QueueNotices implements PeerObserver {
 
   stopping(): void {
     this.#flush()
-    this.#processes.clear()
+    this.#processesByPeer.clear()
     this.#livePeers.clear()
     this.#failedPeers.clear()
   }
@@ -99,12 +99,12 @@ export class QueueNotices implements PeerObserver {
         if (notice.reason === 'failed') this.#probe(notice.peer)
       } else if (notice.kind === 'peer:forgotten') {
         this.#failedPeers.delete(notice.peer)
-        this.#processes.delete(notice.peer)
+        this.#processesByPeer.delete(notice.peer)
       } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
         const [id, site = ''] = (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? []
         if (typeof id === 'string' && notice.peer !== this.#port.name)
-          this.#processes.set(notice.peer, { id, site: typeof site === 'string' ? site : '' })
-        else this.#processes.delete(notice.peer)
+          this.#processesByPeer.set(notice.peer, { id, site: typeof site === 'string' ? site : '' })
+        else this.#processesByPeer.delete(notice.peer)
       }
     }
   }
@@ -127,8 +127,8 @@ export class QueueNotices implements PeerObserver {
    * also declared dead if its event loop is merely blocked.
    */
   #probe(peer: string): void {
-    const found = this.#processes.get(peer)
-    if (found === undefined || this.#engine === undefined || mayDialWrongSocket(this.#port, peer, found.site)) return
+    const found = this.#processesByPeer.get(peer)
+    if (found === undefined || this.#engine === undefined || mayReachWrongSocket(this.#port, peer, found.site)) return
     this.#failedPeers.set(peer, found.id)
     this.#port.send(peer, encodeFrame([[], [], [], false]))
   }
@@ -136,9 +136,9 @@ export class QueueNotices implements PeerObserver {
   #enqueueNotice(notice: QueueNotice): void {
     // Refresh the advertisement, because the engine's process ID changes when its thread is replaced.
     this.#advertise()
-    if (this.#processes.size === 0) return
+    if (this.#processesByPeer.size === 0) return
     this.#unsentNotices.push(notice)
-    const ms = Math.floor(this.#processes.size / receiversPerMs)
+    const ms = Math.floor(this.#processesByPeer.size / receiversPerDelayMs)
     if (ms === 0) this.#flush()
     else this.#cancelTimer ??= this.#port.clock.after(ms, () => this.#flush())
   }
@@ -153,9 +153,13 @@ export class QueueNotices implements PeerObserver {
     const locks = [...new Set(unsent.flatMap((notice) => notice.locks))]
     const hasCancelled = unsent.some((notice) => notice.hasCancelled)
     while (services.length + tokens.length + locks.length > 0) {
-      const lists = [services.splice(0, maxNames), tokens.splice(0, maxTokens), locks.splice(0, maxNames)]
+      const lists = [
+        services.splice(0, maxNamesPerFrame),
+        tokens.splice(0, maxJobTokensPerFrame),
+        locks.splice(0, maxNamesPerFrame),
+      ]
       const frame = encodeFrame([...lists, hasCancelled])
-      for (const peer of this.#processes.keys()) {
+      for (const peer of this.#processesByPeer.keys()) {
         // Skip a peer that is lagging. It will find the changes the next time it polls.
         if (this.#livePeers.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
       }

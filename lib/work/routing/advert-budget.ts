@@ -42,8 +42,8 @@ export interface LoadUpdate {
 export class AdvertisementBudget {
   readonly #peerCount: () => number
   /** The time at which the allowed rate will have caught up with all the advertisements sent so far. */
-  #debtFreeAt = -Infinity
-  #probeDebtFreeAt = -Infinity
+  #advertBucketEmptyAt = -Infinity
+  #probeBucketEmptyAt = -Infinity
 
   constructor(peerCount: () => number) {
     this.#peerCount = peerCount
@@ -54,8 +54,8 @@ export class AdvertisementBudget {
     // Cap the debt (the advertisements in excess of the rate). Workers on older releases ignore the budget, and could
     // otherwise keep all other workers from advertising.
     const maxDebt = advertisementBurst + maxChangePriority + this.#peerCount() / 4
-    this.#debtFreeAt = Math.min(
-      Math.max(this.#debtFreeAt, now) + 1 / advertisementsPerMs,
+    this.#advertBucketEmptyAt = Math.min(
+      Math.max(this.#advertBucketEmptyAt, now) + 1 / advertisementsPerMs,
       now + maxDebt / advertisementsPerMs,
     )
   }
@@ -72,14 +72,14 @@ export class AdvertisementBudget {
    * are being throttled, which makes them stale, and few calls have asked recently.
    */
   shouldProbe(now: number): boolean {
-    return this.#getDebt(now) > 1 && this.#probeDebtFreeAt - now <= probeBurst * probeIntervalMs
+    return this.#getDebt(now) > 1 && this.#probeBucketEmptyAt - now <= probeBurst * probeIntervalMs
   }
 
   recordProbe(now: number): void {
-    this.#probeDebtFreeAt = Math.max(this.#probeDebtFreeAt, now) + probeIntervalMs
+    this.#probeBucketEmptyAt = Math.max(this.#probeBucketEmptyAt, now) + probeIntervalMs
   }
 
   #getDebt(now: number): number {
-    return (this.#debtFreeAt - now) * advertisementsPerMs - advertisementBurst
+    return (this.#advertBucketEmptyAt - now) * advertisementsPerMs - advertisementBurst
   }
 }

@@ -22,7 +22,7 @@ export const loadAdvertName = 'wl'
  */
 export const startingTag = 'telepathine:starting'
 /** Tags a starting worker that will consume durable jobs once it has started. */
-export const durableLaterTag = 'telepathine:durable-later'
+export const durableAfterStartTag = 'telepathine:durable-later'
 
 const maxAdvertBytes = 16_384
 
@@ -33,14 +33,14 @@ export function encodeOffer({ version, concurrency, tags, durable }: ServiceOffe
 }
 
 export function encodeLoad(
-  stamp: number,
+  sequence: number,
   inflight: number,
   status: unknown,
   stats: ReadonlyMap<string, ServiceStats> = noStats,
   entities: AdvertisedEntities = [],
 ): Uint8Array {
-  if (entities.length > 0) return encodeAdvert([stamp, inflight, status, statsToAdvert(stats), entities])
-  return encodeAdvert([stamp, inflight, status, ...(stats.size === 0 ? [] : [statsToAdvert(stats)])])
+  if (entities.length > 0) return encodeAdvert([sequence, inflight, status, statsToAdvert(stats), entities])
+  return encodeAdvert([sequence, inflight, status, ...(stats.size === 0 ? [] : [statsToAdvert(stats)])])
 }
 
 function encodeAdvert(fields: readonly unknown[]): Uint8Array {

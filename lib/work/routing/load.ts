@@ -19,8 +19,8 @@ export class LoadEstimate {
   stats: ReadonlyMap<string, ServiceStats> | undefined
   /** The worker's total number of calls when `stats` was advertised, including calls to services that `stats` omits. */
   #advertisedCalls = 0
-  #lastReportStamp: number | undefined
-  #statusStamp = 0
+  #lastReportSequence: number | undefined
+  #statusSequence = 0
   #reportedInflight = 0
   #sentSinceReport = 0
 
@@ -28,11 +28,11 @@ export class LoadEstimate {
    * Records the number of calls that are running or waiting on the worker. `stamp` is the report's sequence number, and
    * the report is ignored unless it is newer than the last one.
    */
-  report(stamp: number, inflight: number): void {
+  report(sequence: number, inflight: number): void {
     // Compare the sequence numbers modulo 2^32, because on a busy worker they wrap around within hours. This is safe
     // because load advertisements keep consecutive reports close together.
-    if (this.#lastReportStamp !== undefined && ((stamp - this.#lastReportStamp) | 0) <= 0) return
-    this.#lastReportStamp = stamp
+    if (this.#lastReportSequence !== undefined && ((sequence - this.#lastReportSequence) | 0) <= 0) return
+    this.#lastReportSequence = sequence
     this.#reportedInflight = inflight
     this.#sentSinceReport = 0
   }
@@ -41,11 +41,11 @@ export class LoadEstimate {
    * Like `report`, but also records the worker's status. An outdated status is ignored, because gossip can arrive after
    * a direct message.
    */
-  reportStatus(stamp: number, inflight: number, status: unknown): void {
-    if (stamp < this.#statusStamp) return
-    this.#statusStamp = stamp
+  reportStatus(sequence: number, inflight: number, status: unknown): void {
+    if (sequence < this.#statusSequence) return
+    this.#statusSequence = sequence
     this.status = status
-    this.report(stamp, inflight)
+    this.report(sequence, inflight)
   }
 
   /** Records how the worker's calls are distributed across its services, according to its latest advertisement. */
@@ -65,18 +65,18 @@ export class LoadEstimate {
    * otherwise appear outdated.
    */
   reset(): void {
-    this.#lastReportStamp = undefined
-    this.#statusStamp = 0
+    this.#lastReportSequence = undefined
+    this.#statusSequence = 0
     this.#reportedInflight = 0
     this.#sentSinceReport = 0
   }
 
-  callSent(): void {
+  recordCallSent(): void {
     this.outstanding++
     this.#sentSinceReport++
   }
 
-  callEnded(): void {
+  recordCallEnded(): void {
     this.outstanding--
   }
 

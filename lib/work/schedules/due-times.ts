@@ -13,12 +13,12 @@ const lateToleranceMs = 10_000
  */
 const maxStallMs = 300_000
 /** A forward jump of the clock is accepted only after it has persisted for this long. */
-const jumpConfirmMs = 5_000
+const clockJumpConfirmDelayMs = 5_000
 /**
  * If a schedule's last run is more than this far in the future, it was enqueued using a different clock, and either
  * that clock or this one is wrong.
  */
-const aheadToleranceMs = 60_000
+const clockSkewToleranceMs = 60_000
 const maxGaps = 4
 
 /**
@@ -116,7 +116,7 @@ export function getNextRunTime(timetable: Timetable, progress: ScheduleProgress,
 
 /** Whether the schedule was advanced by a clock that was far ahead of `nowMs`. */
 export function isProgressAhead({ lastMs }: ScheduleProgress, nowMs: number): boolean {
-  return lastMs - nowMs > aheadToleranceMs
+  return lastMs - nowMs > clockSkewToleranceMs
 }
 
 function findGap(progress: ScheduleProgress, nowMs: number): ScheduleGap | undefined {
@@ -144,7 +144,7 @@ function openGap({ lastMs, gaps }: ScheduleProgress, gap: ScheduleGap, afterMs: 
  * `untilMs` if that period is longer than `aheadToleranceMs`.
  */
 function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): ScheduleGap[] {
-  const added = untilMs - lastMs > aheadToleranceMs ? [{ afterMs: lastMs, untilMs }] : []
+  const added = untilMs - lastMs > clockSkewToleranceMs ? [{ afterMs: lastMs, untilMs }] : []
   return [...gaps, ...added].slice(-maxGaps).map((gap) => ({ ...gap, isOpen: false }))
 }
 
@@ -158,8 +158,8 @@ export class ScheduleClock {
   #offsetMs = 0
   /** `#runningSince`, `#readAt` and `#jumpedAt` are on the monotonic clock. */
   #runningSince = 0
-  #readAt = -Infinity
-  #jumpedAt: number | undefined
+  #lastReadAt = -Infinity
+  #clockJumpedAt: number | undefined
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -167,7 +167,7 @@ export class ScheduleClock {
 
   /** Marks the scheduler as not running until the clock is next read. */
   interrupt(): void {
-    this.#readAt = -Infinity
+    this.#lastReadAt = -Infinity
   }
 
   /**
@@ -176,15 +176,16 @@ export class ScheduleClock {
    */
   read({ isTrusted = false } = {}): ClockReading {
     const [now, wall] = [this.#clock.now(), this.#clock.wall()]
-    const hasStalled = now - this.#readAt > maxStallMs
+    const hasStalled = now - this.#lastReadAt > maxStallMs
     const hasJumped = wall - now - this.#offsetMs > lateToleranceMs
-    this.#readAt = now
-    this.#jumpedAt = hasJumped ? (this.#jumpedAt ?? now) : undefined
-    const isHeld = hasJumped && !hasStalled && !isTrusted && now - (this.#jumpedAt as number) < jumpConfirmMs
+    this.#lastReadAt = now
+    this.#clockJumpedAt = hasJumped ? (this.#clockJumpedAt ?? now) : undefined
+    const isHeld =
+      hasJumped && !hasStalled && !isTrusted && now - (this.#clockJumpedAt as number) < clockJumpConfirmDelayMs
     if (!isHeld) {
       if (hasJumped || hasStalled) this.#runningSince = now
       this.#offsetMs = wall - now
-      this.#jumpedAt = undefined
+      this.#clockJumpedAt = undefined
     }
     const nowMs = Math.floor(isHeld ? now + this.#offsetMs : wall)
     return {

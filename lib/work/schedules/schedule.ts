@@ -7,7 +7,7 @@ import type { ScheduleSpec } from '../../common/time/timetable.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import type { ScheduleGap, MissedRunPolicy, ScheduleProgress } from './due-times.js'
 import type { JobSettings } from '../jobs/job.js'
-import { PayloadForm } from '../wire/payload.js'
+import { PayloadFormat } from '../wire/payload.js'
 
 const formatVersion = 1
 /**
@@ -29,7 +29,7 @@ export interface ScheduleDefinition {
   readonly missed: MissedRunPolicy
   readonly job: JobSettings
   readonly priority: number
-  readonly form: PayloadForm
+  readonly format: PayloadFormat
   readonly input: Uint8Array
   readonly overlap: (typeof overlapChoices)[number]
   /** How long after its scheduled time a job can still start. */
@@ -49,8 +49,8 @@ export interface ScheduleRecord extends ScheduleProgress {
 }
 
 export function encodeDefinition(definition: ScheduleDefinition): Uint8Array {
-  const { when, missed, job, priority, form, input, overlap, expiresAfterMs } = definition
-  const fields: unknown[] = [when, missed, job.attempts, job.backoffMs, priority, form, input, job.timeoutMs]
+  const { when, missed, job, priority, format, input, overlap, expiresAfterMs } = definition
+  const fields: unknown[] = [when, missed, job.attempts, job.backoffMs, priority, format, input, job.timeoutMs]
   // Omit these fields if they have their default values, so that the bytes match those of release 1.1.0. Otherwise,
   // peers on different releases would keep replacing each other's definitions.
   if (overlap !== 'allow' || expiresAfterMs !== undefined) fields.push(overlap, expiresAfterMs)
@@ -84,14 +84,14 @@ function decodeGap(fields: unknown): ScheduleGap[] {
 
 /** Decodes a schedule definition. Returns undefined if the bytes are malformed. */
 export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
-  const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs] =
+  const [when, missed, attempts, backoffMs, priority, format, input, timeoutMs, overlap, expiresAfterMs] =
     decodeList(bytes)
   const isKnown =
     isScheduleSpec(when) &&
     missedChoices.includes(missed as MissedRunPolicy) &&
     input instanceof Uint8Array &&
     [attempts, backoffMs, priority].every((count) => Number.isSafeInteger(count)) &&
-    Object.values(PayloadForm).includes(form as PayloadForm)
+    Object.values(PayloadFormat).includes(format as PayloadFormat)
   if (!isKnown) return undefined
   return {
     when,
@@ -102,7 +102,7 @@ export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefi
       timeoutMs: typeof timeoutMs === 'number' ? timeoutMs : undefined,
     },
     priority: priority as number,
-    form: form as PayloadForm,
+    format: format as PayloadFormat,
     input,
     overlap: overlap === 'skip' ? overlap : 'allow',
     expiresAfterMs: typeof expiresAfterMs === 'number' ? expiresAfterMs : undefined,

@@ -20,7 +20,7 @@ const maxBatchBytes = 256 << 10
  * How long to cache the set of job names that have running jobs. All schedules share the cache, because the query gets
  * slower with every job name in the queue.
  */
-const runningCacheMs = 1_000
+const runningNamesCacheTtlMs = 1_000
 
 /**
  * Enqueues a schedule's jobs. The schedule's record contains the time of its last run. A peer advances that time and
@@ -116,7 +116,8 @@ export class ScheduledJobProducer {
   #getRunningNames(sinceMs: number): Promise<ReadonlySet<string>> {
     const atMs = this.#port.clock.wall()
     const known = this.#runningNamesCache
-    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningCacheMs) return known.names
+    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningNamesCacheTtlMs)
+      return known.names
     const names = this.#engine
       .depths()
       .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
@@ -131,9 +132,9 @@ export class ScheduledJobProducer {
     key: string | undefined,
     atMs: number,
   ): NewJob {
-    const { job: settings, priority, form, input: bytes, expiresAfterMs = Infinity } = decodedDefinition
+    const { job: settings, priority, format, input: bytes, expiresAfterMs = Infinity } = decodedDefinition
     const { name: from, clock } = this.#port
-    const input = { form, bytes, blob: undefined }
+    const input = { format, bytes, blob: undefined }
     const times = { expiresAt: atMs + expiresAfterMs, enqueuedAt: clock.wall() }
     const job = encodeJob({ from, key, settings, ...times, trace: undefined, input })
     return { token, service, bytes: job, delayMs: 0, priority, isKeyed: true }

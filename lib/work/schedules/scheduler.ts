@@ -16,7 +16,7 @@ import { ScheduledJobProducer } from './scheduled-job-producer.js'
 import { decodeOutcome, jobError } from '../jobs/job.js'
 import { newToken } from '../jobs/token.js'
 import { encodeName, maxNameBytes, parseScheduleOptions } from '../options.js'
-import { encodePayload, getPayloadForm } from '../wire/payload.js'
+import { encodePayload, getPayloadFormat } from '../wire/payload.js'
 import { findIdentity, type QueueIdentity } from '../queues/queue-identity.js'
 import { encodeDefinition, maxScheduledInputBytes, type ScheduleRecord } from './schedule.js'
 import { type Schedule, ScheduleStore } from './schedule-store.js'
@@ -76,7 +76,7 @@ export class Scheduler {
   #cancelTimer: (() => void) | undefined
   #isRunning = false
   /** The most recent round of checking schedules. Rounds run one at a time. */
-  #lastRound: Promise<void> = Promise.resolve()
+  #lastTick: Promise<void> = Promise.resolve()
 
   constructor(deps: SchedulerDeps) {
     this.#deps = deps
@@ -92,7 +92,7 @@ export class Scheduler {
     this.#nextPollAt = -Infinity
     this.#clock.interrupt()
     this.#clock.read()
-    this.#startRound()
+    this.#startTick()
   }
 
   stop(): void {
@@ -113,11 +113,11 @@ export class Scheduler {
   /** Stores a schedule, unless an identical one already exists. */
   async define(name: string, times: unknown, value: unknown, settings: Settings): Promise<void> {
     const { id = name, timeZone, ...rules } = settings
-    const form = getPayloadForm(value)
-    const input = new Uint8Array(encodePayload(value, form, maxScheduledInputBytes))
+    const format = getPayloadFormat(value)
+    const input = new Uint8Array(encodePayload(value, format, maxScheduledInputBytes))
     const when = await parseSchedule(times, timeZone, this.#deps.port.clock.wall())
     const timetable = await createTimetable(when)
-    const definition = encodeDefinition({ ...rules, when, form, input })
+    const definition = encodeDefinition({ ...rules, when, format, input })
     await this.#updateSchedule(id, (known, { nowMs }) => {
       if (known !== undefined && known.name !== name) {
         throw invalidArgument(
@@ -142,7 +142,7 @@ export class Scheduler {
   }
 
   /** Pauses or resumes a schedule. Resolves to false if it doesn't exist. */
-  async set(id: string, { isPaused }: { readonly isPaused: boolean }): Promise<boolean> {
+  async setPaused(id: string, { isPaused }: { readonly isPaused: boolean }): Promise<boolean> {
     return (
       isValidId(id) &&
       this.#updateSchedule(id, (known, { nowMs }) => {
@@ -235,7 +235,7 @@ export class Scheduler {
         if (this.#localSchedules.has(id)) this.#localSchedules.set(id, stored)
         // If the next run is already in the past, the scheduler wakes immediately.
         const next = stored.timetable.next(Math.min(stored.lastMs, reading.nowMs)) ?? Infinity
-        this.#scheduleRound(next - this.#deps.port.clock.wall())
+        this.#scheduleTick(next - this.#deps.port.clock.wall())
       }
       return known !== undefined
     }
@@ -244,24 +244,24 @@ export class Scheduler {
   // ---- Rounds
 
   /** Schedules a round of checking all schedules to start within `ms`, plus jitter. */
-  #scheduleRound(ms: number): void {
+  #scheduleTick(ms: number): void {
     const { clock, random } = this.#deps.port
     const waitMs = Math.max(0, Math.min(ms, pollIntervalMs))
     if (!this.#isRunning || clock.now() + waitMs >= this.#wakeAt) return
     this.#wakeAt = clock.now() + waitMs
     this.#cancelTimer?.()
-    this.#cancelTimer = clock.after(waitMs + random.unit() * jitterMs, () => this.#startRound())
+    this.#cancelTimer = clock.after(waitMs + random.unit() * jitterMs, () => this.#startTick())
   }
 
-  #startRound(): void {
+  #startTick(): void {
     this.#wakeAt = Infinity
-    this.#lastRound = this.#lastRound.then(() => this.#runRound())
+    this.#lastTick = this.#lastTick.then(() => this.#runTick())
   }
 
   /**
    * Runs one round: polls for changes if necessary, enqueues the due jobs and schedules the next round. Never rejects.
    */
-  async #runRound(): Promise<void> {
+  async #runTick(): Promise<void> {
     const { clock } = this.#deps.port
     if (this.#isRunning && clock.now() >= this.#nextPollAt) {
       this.#nextPollAt = clock.now() + pollIntervalMs
@@ -278,7 +278,7 @@ export class Scheduler {
       else due.push(schedule.id)
     }
     for (const atMs of await this.#slices.map(due, (id) => this.#enqueueDue(id))) nextMs = Math.min(nextMs, atMs)
-    this.#scheduleRound(Math.min(startedAt + nextMs - nowMs, this.#nextPollAt) - clock.now())
+    this.#scheduleTick(Math.min(startedAt + nextMs - nowMs, this.#nextPollAt) - clock.now())
   }
 
   /** Enqueues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */

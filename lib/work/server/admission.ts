@@ -40,10 +40,10 @@ export class AdmissionQueue<T> {
    * @param mayWait false if the queued inputs of all services exceed `maxHeldBytes`
    */
   admit(item: T, mayWait = true): AdmissionDecision {
-    return this.hasRoom(mayWait) ? this.enter(item) : 'full'
+    return this.hasCapacity(mayWait) ? this.enter(item) : 'full'
   }
 
-  hasRoom(mayWait: boolean): boolean {
+  hasCapacity(mayWait: boolean): boolean {
     return this.running < this.concurrency || (mayWait && this.#queue.size < this.maxQueue)
   }
 

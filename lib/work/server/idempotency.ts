@@ -1,4 +1,4 @@
-import { PayloadForm } from '../wire/payload.js'
+import { PayloadFormat } from '../wire/payload.js'
 
 /**
  * Limits on the cache: the number of calls (`maxCalls`), the total size of their results (`maxBytes`) and the age of a
@@ -13,7 +13,7 @@ interface CachedCall<C> {
   /** The running call, or undefined once it has finished. */
   running: C | undefined
   result: Uint8Array | undefined
-  form: PayloadForm
+  format: PayloadFormat
   expiresAt: number
 }
 
@@ -22,7 +22,7 @@ export type CacheEntry<C> =
   | { readonly kind: 'new' }
   | { readonly kind: 'other' }
   | { readonly kind: 'running'; readonly call: C }
-  | { readonly kind: 'done'; readonly result: Uint8Array; readonly form: PayloadForm }
+  | { readonly kind: 'done'; readonly result: Uint8Array; readonly format: PayloadFormat }
 
 /**
  * Caches one service's calls by idempotency key. A duplicate call waits for the original while it is running, and gets
@@ -41,7 +41,9 @@ export class IdempotencyCache<C> {
     }
     if (cached.inputHash !== inputHash) return { kind: 'other' }
     if (cached.running !== undefined) return { kind: 'running', call: cached.running }
-    return cached.result === undefined ? { kind: 'new' } : { kind: 'done', result: cached.result, form: cached.form }
+    return cached.result === undefined
+      ? { kind: 'new' }
+      : { kind: 'done', result: cached.result, format: cached.format }
   }
 
   start(key: string, inputHash: string, call: C): void {
@@ -49,18 +51,18 @@ export class IdempotencyCache<C> {
       inputHash,
       running: call,
       result: undefined,
-      form: PayloadForm.encoded,
+      format: PayloadFormat.encoded,
       expiresAt: Infinity,
     })
     this.#evict()
   }
 
-  storeResult(key: string, call: C, result: Uint8Array, form: PayloadForm, now: number): void {
+  storeResult(key: string, call: C, result: Uint8Array, format: PayloadFormat, now: number): void {
     const cached = this.#calls.get(key)
     if (cached?.running !== call) return
     this.#calls.delete(key)
     const { inputHash } = cached
-    this.#calls.set(key, { inputHash, running: undefined, result, form, expiresAt: now + maxAgeMs })
+    this.#calls.set(key, { inputHash, running: undefined, result, format, expiresAt: now + maxAgeMs })
     this.#bytes += result.length
     this.#evict()
   }

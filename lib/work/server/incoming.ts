@@ -1,9 +1,9 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
-import { CallFlag, type CallHead, defaultTimeoutMarker } from '../wire/call-message.js'
+import { CallFlag, type CallHeader, defaultTimeoutMarker } from '../wire/call-message.js'
 import type { DeadlineItem } from '../../common/time/deadlines.js'
 import type { HandlerContext } from './handler.js'
-import { type PayloadForm, getPayloadForm } from '../wire/payload.js'
+import { type PayloadFormat, getPayloadFormat } from '../wire/payload.js'
 import { FragmentReceiver } from '../wire/fragments.js'
 import type { Indexed } from './unordered-list.js'
 import type { StartGate } from './start-queue.js'
@@ -14,7 +14,7 @@ import type { Call } from '../types.js'
 import type { HasSerial } from '../wire/serials.js'
 
 /** Flow control window: bytes of chunks that may be in flight or unread by the caller, including per-chunk overhead. */
-export const creditBytes = 256 * 1024
+export const creditWindowBytes = 256 * 1024
 const chunkOverheadBytes = 512
 /** The maximum number of bytes of chunks to buffer for a slow caller. */
 const maxQueuedBytes = 16 << 20
@@ -41,9 +41,9 @@ export interface IncomingDeps {
    * Sends a chunk. Calls `sent` once a small chunk has been queued for sending, or once the caller has received all of
    * a large one.
    */
-  sendChunk(call: IncomingCall, chunk: Uint8Array, form: PayloadForm, sent: () => void): void
+  sendChunk(call: IncomingCall, chunk: Uint8Array, format: PayloadFormat, sent: () => void): void
   /** Encodes a value into a buffer that isn't shared. */
-  encode(value: unknown, form: PayloadForm): Uint8Array
+  encode(value: unknown, format: PayloadFormat): Uint8Array
   /** Converts a time on the peer's clock to Unix time. */
   toUnixTime(at: number): number
   /** Called when a handler emits a value that no caller is waiting for. */
@@ -56,7 +56,7 @@ export interface IncomingDeps {
 
 interface QueuedChunk {
   readonly bytes: Uint8Array
-  readonly form: PayloadForm
+  readonly format: PayloadFormat
   /** Resolves the promise returned by `emit`. */
   readonly sent: () => void
 }
@@ -73,12 +73,12 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   readonly traceBytes: Uint8Array | undefined
   trace: ServeTrace | undefined
   readonly arrivedAt: number
-  unreadMs = 0
+  socketWaitMs = 0
   dueAt: number
   /** Whether the call is a push without an explicit timeout, whose deadline is set when the handler starts. */
   readonly hasDefaultDeadline: boolean
-  previousTimed: DeadlineItem | undefined
-  nextTimed: DeadlineItem | undefined
+  previousInBucket: DeadlineItem | undefined
+  nextInBucket: DeadlineItem | undefined
   index = -1
   /**
    * The buffer that contains the encoded input, starting at the offset `inputAt` (storing an offset is cheaper than
@@ -99,7 +99,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   /** For a push, delays the handler until the caller has been sent the `accept` message. */
   gate: StartGate | undefined
   /** Whether the caller is still waiting for messages about this call. */
-  isAwaited = true
+  isCallerWaiting = true
   /** Whether the call has ended. Its handler may still be running. */
   hasEnded = false
   /**
@@ -107,7 +107,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
    * (`isFinished`).
    */
   hasStarted = false
-  hasSource = false
+  returnedStream = false
   isFinished = false
   /** The number of values sent to the caller or, for a non-streaming call, the number emitted. */
   chunkCount = 0
@@ -117,15 +117,15 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   /**
    * `followers` are the duplicate calls that share this call's result. In a duplicate, `leader` is the original call.
    */
-  followers: Set<IncomingCall> | undefined
-  leader: IncomingCall | undefined
+  duplicates: Set<IncomingCall> | undefined
+  original: IncomingCall | undefined
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
   /** The last emitted value, which becomes the result for a caller that isn't streaming. */
   lastChunk: unknown
   readonly #deps: IncomingDeps
   #controller: AbortController | undefined
   #abortReason: unknown
-  #credit = creditBytes
+  #credit = creditWindowBytes
   #unreadValues = 0
   readonly #queue: QueuedChunk[] = []
   #queuedBytes = 0
@@ -137,7 +137,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
     service: LocalService,
     session: CallerSession,
     serial: number,
-    head: CallHead,
+    head: CallHeader,
     now: number,
     deps: IncomingDeps,
   ) {
@@ -159,8 +159,8 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
     return this.state === 'waiting' || this.state === 'starting'
   }
 
-  get hasFollowers(): boolean {
-    return this.followers !== undefined && this.followers.size > 0
+  get hasDuplicates(): boolean {
+    return this.duplicates !== undefined && this.duplicates.size > 0
   }
 
   get isPush(): boolean {
@@ -207,24 +207,24 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
   async emit(chunk: unknown): Promise<void> {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
     if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call has already finished')
-    if (!this.isAwaited) this.#deps.onUnreadValue(this)
+    if (!this.isCallerWaiting) this.#deps.onUnreadValue(this)
     if (!this.isStream) {
       this.lastChunk = chunk
       return ++this.chunkCount % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
     }
-    if (!this.isAwaited) {
+    if (!this.isCallerWaiting) {
       // A handler may keep running after its caller is lost, but one that emits values forever must not keep its slot.
       if (++this.#unreadValues <= maxUnreadValues) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
-    const form = getPayloadForm(chunk)
-    const bytes = this.#deps.encode(chunk, form)
+    const format = getPayloadFormat(chunk)
+    const bytes = this.#deps.encode(chunk, format)
     if (this.#queuedBytes + bytes.length > maxQueuedBytes) {
       const waiting = `${this.#queuedBytes} bytes are waiting for a slow caller`
       throw new TelepathineError('ERR_OVERLOAD', `${waiting}; await the promise of emit()`)
     }
     await new Promise<void>((sent) => {
-      this.#queue.push({ bytes, form, sent })
+      this.#queue.push({ bytes, format, sent })
       this.#queuedBytes += bytes.length
       this.#sendQueuedChunks()
     })
@@ -235,7 +235,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
 
   /** Adds `bytes` of flow control credit, which the caller grants as it reads chunks. */
   addCredit(bytes: number): void {
-    this.#credit = Math.min(this.#credit + bytes, creditBytes)
+    this.#credit = Math.min(this.#credit + bytes, creditWindowBytes)
     this.#sendQueuedChunks()
   }
 
@@ -253,7 +253,7 @@ export class IncomingCall implements DeadlineItem, HandlerContext, Indexed {
       this.#credit -= chunkCost(next.bytes.length)
       this.#sendingChunk = next
       let isSynchronous = true
-      this.#deps.sendChunk(this, next.bytes, next.form, () => {
+      this.#deps.sendChunk(this, next.bytes, next.format, () => {
         this.#sendingChunk = undefined
         next.sent()
         // If the chunk was sent synchronously, as small chunks are, the enclosing loop sends the next one.
@@ -304,7 +304,7 @@ export class ServedCall implements Call {
     const call = this.#call
     const sent: Promise<void> = call.emit(chunk).catch((error: unknown) => {
       // If the handler doesn't await `emit`, the caller going away would otherwise cause an unhandled rejection.
-      if (!call.isAwaited) sent.catch(() => undefined)
+      if (!call.isCallerWaiting) sent.catch(() => undefined)
       throw error
     })
     return sent

@@ -3,7 +3,7 @@ import { shortErrorMessage } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
-import { shutdownRemedy } from '../../peer/shutdown/aborted.js'
+import { getGraceRemedy } from '../../peer/shutdown/aborted.js'
 
 /** Reports accepted pushes that didn't succeed, because their callers have no way to learn of the failure. */
 export class PushFailureReporter {
@@ -23,7 +23,7 @@ export class PushFailureReporter {
     if (!hasStarted) this.#counts.dropped++
     const outcome = hasStarted ? 'aborted in its handler' : 'dropped before it ran'
     const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${outcome}: ${message}`
-    const fix = code === 'ERR_TIMEOUT' ? 'raise its timeout' : shutdownRemedy(this.#port)
+    const fix = code === 'ERR_TIMEOUT' ? 'raise its timeout' : getGraceRemedy(this.#port)
     const remedy = `${fix}, or use enqueue()`
     const subject = `${service.name} ${hasStarted ? 'aborted' : 'dropped'}`
     this.#port.reporter.report({ code, subject, cause, remedy, lossKind: 'pushes' })

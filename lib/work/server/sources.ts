@@ -20,7 +20,7 @@ export interface ValueSource {
 }
 
 /** The call that receives the values from a handler's generator or stream. */
-export interface SourceSink {
+export interface ValueSink {
   readonly signal: AbortSignal
   emit(value: unknown): unknown
   /** Copies the generator's return value before other code can change it. */
@@ -61,7 +61,7 @@ function isReadable(value: Partial<Readable>): value is Readable {
  * Emits the values from a source, and resolves to its return value. Rejects as soon as the call is aborted, even in the
  * middle of a read.
  */
-export async function emitSource(call: SourceSink, source: ValueSource, timers: Timers): Promise<unknown> {
+export async function emitSourceValues(call: ValueSink, source: ValueSource, timers: Timers): Promise<unknown> {
   const { signal } = call
   let read: Promise<ReadResult> | undefined
   let endRead: ((reason: unknown) => void) | undefined

@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { messageHeadBytes, MessageKind, allocateMessage, readU32, writeU32 } from './frame.js'
+import { messageHeaderBytes, MessageKind, allocateMessage, readU32, writeU32 } from './frame.js'
 
 /**
  * The format of the message that starts a call:
@@ -14,7 +14,7 @@ import { messageHeadBytes, MessageKind, allocateMessage, readU32, writeU32 } fro
 
 /** The flags of a call message. The higher bits contain the `PayloadForm` of its input. */
 export const CallFlag = { push: 1, stream: 2, keyed: 4, fragmented: 8, traced: 16 } as const
-export const callFormShift = 5
+export const callPayloadFormatShift = 5
 
 /** Maximum size of an encoded trace context, in bytes; see `encodeTrace`. */
 export const maxTraceBytes = 537
@@ -32,7 +32,7 @@ const maxWireTimeoutMs = 2 ** 32 - 2
 export const defaultTimeoutMarker = maxWireTimeoutMs + 1
 
 /** A call message without its input. */
-export interface CallHead {
+export interface CallHeader {
   readonly flags: number
   readonly attempt: number
   /** The time remaining until the deadline in milliseconds, or 0 for no limit. */
@@ -64,8 +64,8 @@ export function createCallMessage(
     0,
     fixedHeaderBytes + service.length + keyBytes + traceBytes + inputBytes,
   )
-  message[messageHeadBytes] = flags
-  let at = messageHeadBytes + 6
+  message[messageHeaderBytes] = flags
+  let at = messageHeaderBytes + 6
   message[at++] = service.length
   message.set(service, at)
   at += service.length
@@ -91,13 +91,13 @@ export function writeAttemptFields(
   budgetMs: number | 'default',
 ): void {
   writeU32(message, 4, serial)
-  message[messageHeadBytes + 1] = Math.min(attempt, 255)
-  if (budgetMs === 'default') writeU32(message, messageHeadBytes + 2, defaultTimeoutMarker)
-  else writeU32(message, messageHeadBytes + 2, budgetMs > maxWireTimeoutMs ? 0 : Math.max(1, budgetMs))
+  message[messageHeaderBytes + 1] = Math.min(attempt, 255)
+  if (budgetMs === 'default') writeU32(message, messageHeaderBytes + 2, defaultTimeoutMarker)
+  else writeU32(message, messageHeaderBytes + 2, budgetMs > maxWireTimeoutMs ? 0 : Math.max(1, budgetMs))
 }
 
 /** Parses the call message between `at` and `end`. Returns undefined if it is malformed. */
-export function readCall(frame: Buffer, at: number, end: number): CallHead | undefined {
+export function readCall(frame: Buffer, at: number, end: number): CallHeader | undefined {
   if (end - at < fixedHeaderBytes) return undefined
   const flags = frame[at]!
   const attempt = frame[at + 1]!
@@ -132,11 +132,11 @@ export function readCall(frame: Buffer, at: number, end: number): CallHead | und
  * The most recently decoded service name. Most calls repeat it, and comparing it is cheaper than decoding and hashing
  * it again.
  */
-let lastService = ''
+let lastServiceName = ''
 
 function readService(frame: Buffer, at: number, end: number): string {
-  let isSame = lastService.length === end - at
-  for (let i = at; isSame && i < end; i++) isSame = frame[i]! < 0x80 && frame[i] === lastService.charCodeAt(i - at)
-  if (!isSame) lastService = frame.toString('utf8', at, end)
-  return lastService
+  let isSame = lastServiceName.length === end - at
+  for (let i = at; isSame && i < end; i++) isSame = frame[i]! < 0x80 && frame[i] === lastServiceName.charCodeAt(i - at)
+  if (!isSame) lastServiceName = frame.toString('utf8', at, end)
+  return lastServiceName
 }

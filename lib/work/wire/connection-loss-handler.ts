@@ -77,7 +77,7 @@ export class ConnectionLossHandler {
    * Returns whether to keep the connection to a peer that was declared dead. If there may be calls in flight to or from
    * that peer, the connection is kept for as long as its process may be running.
    */
-  keepsLink(peer: string): boolean {
+  shouldKeepConnection(peer: string): boolean {
     const port = this.#port
     const mayHaveCalls = this.#sessions.find(peer) !== undefined || this.#server.services.size > 0
     if (!mayHaveCalls || port.state.view.peer(peer)?.state === 'left') return false
@@ -124,7 +124,7 @@ export class ConnectionLossHandler {
     return state === 'alive' || state === 'suspect'
   }
 
-  linkUp(peer: string): void {
+  handleLinkUp(peer: string): void {
     if (this.#isLive(peer)) this.#stopMonitoring(peer)
     else this.getMonitor(peer)?.releaseFrames()
     const session = this.#sessions.find(peer)
@@ -137,7 +137,7 @@ export class ConnectionLossHandler {
     session.handleDrain()
   }
 
-  linkDown(peer: string, how: LinkDown): void {
+  handleLinkDown(peer: string, how: LinkDown): void {
     this.getMonitor(peer)?.releaseFrames()
     const session = this.#sessions.find(peer)
     if (session === undefined) return
@@ -166,7 +166,7 @@ export class ConnectionLossHandler {
     this.#handleConnectionLost(session)
   }
 
-  peerUp(peer: string): void {
+  handlePeerUp(peer: string): void {
     const wasUnresponsive = this.#monitors.has(peer)
     this.#stopMonitoring(peer)
     const session = this.#sessions.find(peer)
@@ -181,7 +181,7 @@ export class ConnectionLossHandler {
     if (wasUnresponsive) this.#verifyCalls(session)
   }
 
-  peerDown(peer: string, hasLeft: boolean): void {
+  handlePeerDown(peer: string, hasLeft: boolean): void {
     const session = this.#sessions.find(peer)
     if (session === undefined) return
     this.#endedIncarnations.set(peer, session.incarnation)

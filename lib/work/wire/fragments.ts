@@ -2,18 +2,18 @@
 import type { Clock } from '../../common/time/clock.js'
 import { type MessageKind, maxFragmentBytes } from './frame.js'
 import { SendWindow } from './send-window.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * The largest number of bytes that a receiver on any release accumulates before it sends an acknowledgment. Older
  * releases always wait for this many.
  */
-const maxAckBytes = 4 * maxFragmentBytes
+const maxAckThresholdBytes = 4 * maxFragmentBytes
 /**
  * This receiver sends an acknowledgment after this many bytes, which is often enough that the sender's window never
  * fills up.
  */
-const ackBytes = 2 * maxFragmentBytes
+const ackThresholdBytes = 2 * maxFragmentBytes
 
 /** Sends one fragment of a large value. */
 export type SendFragment = (
@@ -143,7 +143,7 @@ export class FragmentSender {
 
 /** Whether the receiver will send an acknowledgment once it has received everything sent so far. */
 function isAckDue({ sentBytes, ackedBytes, value }: Transfer): boolean {
-  return sentBytes === value.length || sentBytes - ackedBytes >= maxAckBytes
+  return sentBytes === value.length || sentBytes - ackedBytes >= maxAckThresholdBytes
 }
 
 /** Reassembles one large value from its fragments. */
@@ -172,7 +172,7 @@ export class FragmentReceiver {
    * has been assembled.
    */
   takeAckBytes(): number {
-    return this.isComplete || this.#unackedBytes < ackBytes ? 0 : this.takeFinalAckBytes()
+    return this.isComplete || this.#unackedBytes < ackThresholdBytes ? 0 : this.takeFinalAckBytes()
   }
 
   /** Returns the number of all remaining unacknowledged bytes, and marks them as acknowledged. */
@@ -194,7 +194,7 @@ export class FragmentReceiver {
         at += fragment.length
       }
       if (next === this.#fragments.length) return done(value)
-      crossings.maxAssembledBytes++
+      thresholdHits.maxAssembledBytes++
       clock.soon(copy)
     }
     copy()

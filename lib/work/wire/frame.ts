@@ -1,5 +1,5 @@
 import { versions } from '../../gossip/capabilities.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * The frame format of the call protocol. A frame contains the messages that one peer has queued for another by the end
@@ -18,8 +18,8 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 export const frameMagicByte = 0x77
 const protocolVersion = versions.calls[1]
 
-export const frameHeadBytes = 10
-export const messageHeadBytes = 8
+export const frameHeaderBytes = 10
+export const messageHeaderBytes = 8
 
 /** Maximum size of a frame, in bytes. A connection sends a frame of this size as one unit, so frames stay in order. */
 export const maxFrameBytes = 64 * 1024
@@ -112,17 +112,17 @@ export type RejectionReason = (typeof RejectionReason)[keyof typeof RejectionRea
 /** A worker's load, which is included in every reply. */
 export interface LoadReport {
   /** A sequence number that increases with each report, so that the latest report wins. */
-  readonly stamp: number
+  readonly sequence: number
   /** The number of calls running or waiting on the worker. */
   readonly inflight: number
 }
 
 /** A reply flag indicating that the value follows in fragments. The higher bits contain the value's `PayloadForm`. */
 export const replyFragmentedFlag = 1
-export const replyFormShift = 1
+export const replyPayloadFormatShift = 1
 
 /** The size of a reply's header, which contains the flags and the load report. */
-export const replyHeadBytes = 9
+export const replyHeaderBytes = 9
 export const rejectionBytes = 13
 
 const maxU32 = 2 ** 32 - 1
@@ -133,8 +133,8 @@ export function toWireIncarnation(incarnation: number): number {
 }
 
 /** @param receiver the receiver's incarnation, or 0 if it is unknown */
-export function createFrameHead(sender: number, receiver: number): Buffer {
-  const head = Buffer.allocUnsafe(frameHeadBytes)
+export function createFrameHeader(sender: number, receiver: number): Buffer {
+  const head = Buffer.allocUnsafe(frameHeaderBytes)
   head[0] = frameMagicByte
   head[1] = protocolVersion
   head.writeUInt32BE(sender, 2)
@@ -144,7 +144,7 @@ export function createFrameHead(sender: number, receiver: number): Buffer {
 
 /** Allocates a message with room for `bytes` bytes of content. */
 export function allocateMessage(kind: MessageKind, serial: number, bytes: number): Buffer {
-  const message = Buffer.allocUnsafe(messageHeadBytes + bytes)
+  const message = Buffer.allocUnsafe(messageHeaderBytes + bytes)
   message[0] = kind
   message[1] = bytes >>> 16
   message[2] = bytes >>> 8
@@ -161,10 +161,10 @@ export function createReplyMessage(
   flags: number,
   bytes: number,
 ): Buffer {
-  const message = allocateMessage(kind, serial, replyHeadBytes + bytes)
-  message[messageHeadBytes] = flags
-  writeU32(message, messageHeadBytes + 1, load.stamp)
-  writeU32(message, messageHeadBytes + 5, load.inflight)
+  const message = allocateMessage(kind, serial, replyHeaderBytes + bytes)
+  message[messageHeaderBytes] = flags
+  writeU32(message, messageHeaderBytes + 1, load.sequence)
+  writeU32(message, messageHeaderBytes + 5, load.inflight)
   return message
 }
 
@@ -174,15 +174,15 @@ export function createRejectionMessage(
   why: RejectionReason,
   retryAfterMs: number,
 ): Buffer {
-  const message = createReplyMessage(MessageKind.reject, serial, load, why, rejectionBytes - replyHeadBytes)
-  writeU32(message, messageHeadBytes + replyHeadBytes, Math.min(Math.round(retryAfterMs), maxU32))
+  const message = createReplyMessage(MessageKind.reject, serial, load, why, rejectionBytes - replyHeaderBytes)
+  writeU32(message, messageHeaderBytes + replyHeaderBytes, Math.min(Math.round(retryAfterMs), maxU32))
   return message
 }
 
 /** Creates a message whose content is a single number. */
 export function createCountMessage(kind: MessageKind, serial: number, count: number): Buffer {
   const message = allocateMessage(kind, serial, 4)
-  writeU32(message, messageHeadBytes, count)
+  writeU32(message, messageHeaderBytes, count)
   return message
 }
 
@@ -191,10 +191,10 @@ export function createSerialListMessages(kind: MessageKind, calls: readonly { re
   const messages: Buffer[] = []
   const { maxListedSerials } = thresholds
   for (let first = 0; first < calls.length; first += maxListedSerials) {
-    if (first > 0) crossings.maxListedSerials++
+    if (first > 0) thresholdHits.maxListedSerials++
     const listed = calls.slice(first, first + maxListedSerials)
     const message = allocateMessage(kind, 0, listed.length * 4)
-    listed.forEach(({ serial }, i) => writeU32(message, messageHeadBytes + i * 4, serial))
+    listed.forEach(({ serial }, i) => writeU32(message, messageHeaderBytes + i * 4, serial))
     messages.push(message)
   }
   return messages
@@ -210,7 +210,7 @@ export function readSerials(frame: Uint8Array, at: number, end: number): number[
  * Creates the header for a fragment of `bytes` bytes. The fragment's data must be sent right after the header. `offset`
  * is the fragment's position in the whole value.
  */
-export function createFragmentHead(
+export function createFragmentHeader(
   kind: MessageKind,
   serial: number,
   offset: number,
@@ -222,8 +222,8 @@ export function createFragmentHead(
   message[1] = length >>> 16
   message[2] = length >>> 8
   message[3] = length
-  message[messageHeadBytes] = isLast ? 1 : 0
-  writeU32(message, messageHeadBytes + 1, offset)
+  message[messageHeaderBytes] = isLast ? 1 : 0
+  writeU32(message, messageHeaderBytes + 1, offset)
   return message
 }
 
@@ -239,8 +239,8 @@ export function readU32(bytes: Uint8Array, at: number): number {
 }
 
 /** Returns the incarnations from a frame's header, or undefined if the bytes aren't a frame of this protocol. */
-export function readFrameHead(frame: Uint8Array): { sender: number; receiver: number } | undefined {
-  if (frame.length < frameHeadBytes || frame[0] !== frameMagicByte || frame[1] !== protocolVersion) return undefined
+export function readFrameHeader(frame: Uint8Array): { sender: number; receiver: number } | undefined {
+  if (frame.length < frameHeaderBytes || frame[0] !== frameMagicByte || frame[1] !== protocolVersion) return undefined
   const sender = readU32(frame, 2)
   return sender === 0 ? undefined : { sender, receiver: readU32(frame, 6) }
 }
@@ -260,12 +260,12 @@ export interface Message {
  * returns false. In that case, the earlier messages have already been handled.
  */
 export function readMessages(frame: Buffer, handle: (message: Message) => boolean): boolean {
-  let at = frameHeadBytes
+  let at = frameHeaderBytes
   while (at < frame.length) {
-    if (frame.length - at < messageHeadBytes) return false
-    const end = at + messageHeadBytes + ((frame[at + 1]! << 16) | (frame[at + 2]! << 8) | frame[at + 3]!)
+    if (frame.length - at < messageHeaderBytes) return false
+    const end = at + messageHeaderBytes + ((frame[at + 1]! << 16) | (frame[at + 2]! << 8) | frame[at + 3]!)
     if (end > frame.length) return false
-    if (!handle({ frame, kind: frame[at]!, serial: readU32(frame, at + 4), at: at + messageHeadBytes, end }))
+    if (!handle({ frame, kind: frame[at]!, serial: readU32(frame, at + 4), at: at + messageHeaderBytes, end }))
       return false
     at = end
   }

@@ -8,18 +8,18 @@ import { maxFragmentBytes } from './frame.js'
  * How an input or result is represented: `encoded` by the codec, or as the raw bytes of a large `Buffer` (`buffer`) or
  * `Uint8Array` (`bytes`), which are sent without being copied. The numbers are part of the wire format.
  */
-export const PayloadForm = { encoded: 0, buffer: 1, bytes: 2 } as const
+export const PayloadFormat = { encoded: 0, buffer: 1, bytes: 2 } as const
 
-export type PayloadForm = (typeof PayloadForm)[keyof typeof PayloadForm]
+export type PayloadFormat = (typeof PayloadFormat)[keyof typeof PayloadFormat]
 
-export function getPayloadForm(value: unknown): PayloadForm {
-  if (!(value instanceof Uint8Array) || value.length <= maxFragmentBytes) return PayloadForm.encoded
+export function getPayloadFormat(value: unknown): PayloadFormat {
+  if (!(value instanceof Uint8Array) || value.length <= maxFragmentBytes) return PayloadFormat.encoded
   const { constructor } = value
   return constructor === Buffer
-    ? PayloadForm.buffer
+    ? PayloadFormat.buffer
     : constructor === Uint8Array
-      ? PayloadForm.bytes
-      : PayloadForm.encoded
+      ? PayloadFormat.bytes
+      : PayloadFormat.encoded
 }
 
 /**
@@ -50,19 +50,19 @@ export class EncodedValue {
  *
  * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
  */
-export function encodePayload(value: unknown, form: PayloadForm, maxBytes: number): BorrowedBytes {
+export function encodePayload(value: unknown, format: PayloadFormat, maxBytes: number): BorrowedBytes {
   const isEncoded = value instanceof EncodedValue
-  if (form === PayloadForm.encoded && !isEncoded) return encodeValue(value, maxBytes)
+  if (format === PayloadFormat.encoded && !isEncoded) return encodeValue(value, maxBytes)
   const bytes = isEncoded ? value.bytes : (value as Uint8Array)
   if (bytes.length <= maxBytes) return bytes
   throw new TelepathineError('ERR_TOO_LARGE', `value must be at most ${maxBytes} bytes, got ${bytes.length}`)
 }
 
 /** @throws TelepathineError `ERR_VALUE` */
-export function decodePayload(bytes: Uint8Array, form: number, at: number, end: number): unknown {
-  if (form === PayloadForm.encoded) return decodeValue(bytes, at, end)
+export function decodePayload(bytes: Uint8Array, format: number, at: number, end: number): unknown {
+  if (format === PayloadFormat.encoded) return decodeValue(bytes, at, end)
   const offset = bytes.byteOffset + at
-  return form === PayloadForm.buffer
+  return format === PayloadFormat.buffer
     ? Buffer.from(bytes.buffer, offset, end - at)
     : new Uint8Array(bytes.buffer, offset, end - at)
 }

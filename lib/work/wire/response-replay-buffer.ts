@@ -38,7 +38,7 @@ export class ResponseReplayBuffer {
    * The number of pending confirmation probes that each cover at least `confirmAfterBytes` of responses. A probe is
    * counted even if its responses have since been dropped from the buffer.
    */
-  #backlogProbes = 0
+  #unconfirmedLargeBatches = 0
   #cancelTimer: (() => void) | undefined
 
   constructor(clock: Clock, session: ReplaySession) {
@@ -52,7 +52,7 @@ export class ResponseReplayBuffer {
 
   /** Whether at least `confirmAfterBytes` of responses are unconfirmed. */
   get hasBacklog(): boolean {
-    return this.#backlogProbes > 0 || this.#recentBytes >= confirmAfterBytes
+    return this.#unconfirmedLargeBatches > 0 || this.#recentBytes >= confirmAfterBytes
   }
 
   /** Posts a response, and buffers it for replay. */
@@ -69,7 +69,7 @@ export class ResponseReplayBuffer {
   }
 
   /** Returns the serials of the calls whose final response is in the buffer. */
-  settledSerials(): Set<number> {
+  getCompletedSerials(): Set<number> {
     const messages = this.#getAllResponses().map((response) =>
       response instanceof Uint8Array ? response : response[1],
     )
@@ -86,7 +86,7 @@ export class ResponseReplayBuffer {
   }
 
   clear(): void {
-    this.#takeRecent()
+    this.#takeRecentResponses()
     this.#confirmingResponses = undefined
   }
 
@@ -105,17 +105,17 @@ export class ResponseReplayBuffer {
 
   #requestConfirmation(): void {
     const isBacklog = this.#recentBytes >= confirmAfterBytes
-    if (isBacklog) this.#backlogProbes++
-    const probed = (this.#confirmingResponses = this.#takeRecent())
+    if (isBacklog) this.#unconfirmedLargeBatches++
+    const probed = (this.#confirmingResponses = this.#takeRecentResponses())
     this.#session.probe((hasResponded) => {
-      if (isBacklog) this.#backlogProbes--
+      if (isBacklog) this.#unconfirmedLargeBatches--
       if (!hasResponded || this.#confirmingResponses !== probed) return
       this.#confirmingResponses = undefined
       if (this.#recentResponses.length > 0) this.#confirmSoon()
     })
   }
 
-  #takeRecent(): BufferedResponse[] {
+  #takeRecentResponses(): BufferedResponse[] {
     const recent = this.#recentResponses
     this.#recentResponses = []
     this.#recentBytes = 0

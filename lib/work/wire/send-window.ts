@@ -1,5 +1,5 @@
 import type { Clock } from '../../common/time/clock.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /**
  * Limits the number of unacknowledged fragment bytes in flight to one peer, because small messages have to wait behind
@@ -48,8 +48,8 @@ export class SendWindow {
     this.#minRoundTripMs = Math.min(this.#minRoundTripMs, tookMs)
     const arrived = ((this.#ackedBytes - sample.ackedBefore) / tookMs) * this.#minRoundTripMs
     const { minWindowBytes, maxWindowBytes } = thresholds
-    if (2 * arrived > minWindowBytes) crossings.minWindowBytes++
-    if (2 * arrived > maxWindowBytes) crossings.maxWindowBytes++
+    if (2 * arrived > minWindowBytes) thresholdHits.minWindowBytes++
+    if (2 * arrived > maxWindowBytes) thresholdHits.maxWindowBytes++
     this.bytes = Math.min(Math.max(minWindowBytes, 2 * arrived), maxWindowBytes)
   }
 

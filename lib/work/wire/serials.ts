@@ -1,5 +1,5 @@
 import { assert, checkAfterChange } from '../../common/pure/checks.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../common/pure/thresholds.js'
 
 /** An item that can be stored in a {@link SerialTable}. */
 export interface HasSerial {
@@ -82,7 +82,7 @@ export class SerialTable<T extends HasSerial> {
    * different slots.
    */
   #resize(length: number): void {
-    crossings.minSerialSlots++
+    thresholdHits.minSerialSlots++
     const slots = emptySlots<T>(length)
     for (const item of this.#slots) if (item !== undefined) slots[item.serial & (length - 1)] = item
     this.#slots = slots

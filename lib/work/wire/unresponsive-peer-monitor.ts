@@ -44,7 +44,7 @@ export class UnresponsivePeerMonitor {
    * isn't counted.
    */
   #unresponsiveMs = 0
-  #isOver = false
+  #isEnded = false
   #cancelCheck: () => void
   readonly #heldFrames: (() => void)[] = []
   #cancelRelease: (() => void) | undefined
@@ -74,7 +74,7 @@ export class UnresponsivePeerMonitor {
   }
 
   end(): void {
-    this.#isOver = true
+    this.#isEnded = true
     this.#cancelCheck()
     this.releaseFrames()
   }
@@ -87,7 +87,7 @@ export class UnresponsivePeerMonitor {
     const { clock } = this.#port
     const startedAt = clock.now()
     const mayRun = await this.#port.mayRun(this.#peer)
-    if (this.#isOver) return
+    if (this.#isEnded) return
     if (!mayRun) return handlers.onLost()
     const intervalMs = Math.min(Math.max(minCheckIntervalMs, this.#unresponsiveMs / 4), maxCheckIntervalMs, remainingMs)
     // A check can keep its connection open for seconds, and that time counts toward the interval.

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { type StoredVersion, VersionStore } from '../../../lib/apps/bundle/version-store.js'
-import { AppDistributor, distributionService } from '../../../lib/apps/bundle/distribution.js'
+import { AppDistributor, distributionServiceName } from '../../../lib/apps/bundle/distribution.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { served } from '../../http/fixtures/ask.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -66,8 +66,8 @@ long('an archive spreads to all eight peers, although no peer uploads more than 
   await Promise.all(
     others.map(async (each) => {
       each.supply.open()
-      await each.work.waitFor(distributionService, { count: 8 })
-      const got = await each.supply.get(kept.hash, names, never)
+      await each.work.waitFor(distributionServiceName, { count: 8 })
+      const got = await each.supply.getVersion(kept.hash, names, never)
       await each.store.save(got)
       holders.push(each)
       t.ok((await readFile(each.store.archivePath(kept.manifest.sha256))).equals(archive), 'byte for byte')
@@ -83,8 +83,8 @@ t.test("peers that join later can download an archive once its uploader's cooldo
   first.supply.open()
   for (let n = 0; n < 5; n++) {
     const late = await depot(t, [first.name])
-    await late.work.waitFor(distributionService)
-    t.equal((await late.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
+    await late.work.waitFor(distributionServiceName)
+    t.equal((await late.supply.getVersion(kept.hash, () => [first.name], never)).hash, kept.hash)
   }
 })
 
@@ -92,13 +92,13 @@ t.test("an interrupted download doesn't count toward the uploader's limit of two
   const { first, kept } = await stocked(t, 5 << 20, 1e9)
   first.supply.open()
   const other = await depot(t, [first.name])
-  await other.work.waitFor(distributionService)
+  await other.work.waitFor(distributionServiceName)
   const { sha256 } = kept.manifest
   for (let n = 0; n < 3; n++) {
     const ask = { what: 'archive', sha256, from: 0 }
-    for await (const _ of other.work.stream(distributionService, ask, { target: first.name })) break
+    for await (const _ of other.work.stream(distributionServiceName, ask, { target: first.name })) break
   }
-  t.equal((await other.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
+  t.equal((await other.supply.getVersion(kept.hash, () => [first.name], never)).hash, kept.hash)
 })
 
 t.test('a download skips peers that send corrupt or incomplete data', async (t) => {
@@ -106,7 +106,7 @@ t.test('a download skips peers that send corrupt or incomplete data', async (t) 
   first.supply.open()
   const liars = [await depot(t, [first.name]), await depot(t, [first.name]), await depot(t, [first.name])] as const
   const lie = (liar: Depot, give: (ask: { what: string; from: number }) => unknown) => {
-    liar.work.serve(distributionService, give)
+    liar.work.serve(distributionServiceName, give)
   }
   lie(liars[0], ({ what }) => (what === 'manifest' ? { text: 'x', signature: '' } : Buffer.alloc(archive.length)))
   lie(liars[1], ({ what }) => (what === 'manifest' ? 7 : archive.subarray(0, 100)))
@@ -115,8 +115,8 @@ t.test('a download skips peers that send corrupt or incomplete data', async (t) 
     throw new Error('gone')
   })
   const last = await depot(t, [first.name])
-  await last.work.waitFor(distributionService, { count: 4 })
-  const got = await last.supply.get(kept.hash, () => [...liars, first].map(({ name }) => name), never)
+  await last.work.waitFor(distributionServiceName, { count: 4 })
+  const got = await last.supply.getVersion(kept.hash, () => [...liars, first].map(({ name }) => name), never)
   t.equal(got.hash, kept.hash)
   t.ok((await readFile(last.store.archivePath(kept.manifest.sha256))).equals(archive))
 })
@@ -125,10 +125,10 @@ t.test('rejects the archive if every peer sends corrupt data', async (t) => {
   const { first, kept, archive } = await stocked(t, 1_000)
   const wrong = Buffer.from(archive)
   wrong.writeUInt8(wrong.readUInt8(20) ^ 1, 20)
-  first.work.serve(distributionService, ({ what }: { what: string }) => (what === 'manifest' ? kept.signed : wrong))
+  first.work.serve(distributionServiceName, ({ what }: { what: string }) => (what === 'manifest' ? kept.signed : wrong))
   const other = await depot(t, [first.name])
-  await other.work.waitFor(distributionService)
-  const get = other.supply.get(kept.hash, () => [first.name], never)
+  await other.work.waitFor(distributionServiceName)
+  const get = other.supply.getVersion(kept.hash, () => [first.name], never)
   await t.rejects(get, { code: 'ERR_DENIED', message: /must match its signed manifest/ })
   t.notOk(await other.store.has(kept.manifest.sha256))
 })
@@ -140,15 +140,15 @@ t.test('rejects a manifest without a trusted signature', async (t) => {
   const verifier = new ManifestVerifier([deployKeys().publicKey], 'telepathine')
   const store = new VersionStore(join(await tempFolder(t)), verifier, () => false)
   await store.open()
-  await other.work.waitFor(distributionService)
-  const get = new AppDistributor(other.work, store, clock).get(kept.hash, () => [first.name], never)
+  await other.work.waitFor(distributionServiceName)
+  const get = new AppDistributor(other.work, store, clock).getVersion(kept.hash, () => [first.name], never)
   await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
 })
 
 t.test('get() stops waiting for a peer to download from when its signal is aborted', async (t) => {
   const { work, store } = await depot(t)
   const other = new AbortController()
-  const get = new AppDistributor(work, store, clock).get('0'.repeat(64), () => [], other.signal)
+  const get = new AppDistributor(work, store, clock).getVersion('0'.repeat(64), () => [], other.signal)
   other.abort(new Error('superseded by another start or stop request'))
   await t.rejects(get)
 })

@@ -75,7 +75,7 @@ t.test('stops retrying a version if it throws another error after its lock confl
 t.test('the previous version keeps running while a new version is retried because of a lock conflict', async (t) => {
   const { rounds } = withoutPauses(t)
   const { slot, ask, folder, owner } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
-  owner.catalog.ran = () => [{ hash: '1', version: 1 }]
+  owner.catalog.getRunHistory = () => [{ hash: '1', version: 1 }]
   await writeFiles(folder, { 'app.lock': '' })
   slot.applyCommand(order({ hash: '2' }), { isChosen: true })
   await rounds(1)

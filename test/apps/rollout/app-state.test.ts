@@ -2,7 +2,7 @@ import t from 'tap'
 import {
   selectPeers,
   isNewerCommand,
-  createCommandStamp,
+  createCommandIdAndTime,
   rankPeers,
   parseStatus,
   parseDesiredState,
@@ -12,7 +12,7 @@ import {
 
 const now = Date.UTC(2026, 0, 1)
 const want = (peers?: number): Want => {
-  return { run: true, ...createCommandStamp(undefined, now), peers, hash: undefined, version: undefined }
+  return { run: true, ...createCommandIdAndTime(undefined, now), peers, hash: undefined, version: undefined }
 }
 const hosts = Array.from({ length: 20 }, (_, n) => `10.0.0.${n}:1`)
 
@@ -44,7 +44,7 @@ t.test('rankPeers() returns the same ranking regardless of the order of its inpu
 
 t.test('the later of two desired states wins, even with clock skew', async (t) => {
   const first = want()
-  const second = { ...first, ...createCommandStamp(first, now - 60_000) }
+  const second = { ...first, ...createCommandIdAndTime(first, now - 60_000) }
   t.ok(isNewerCommand(second, first), 'given by one whose clock is behind')
   t.notOk(isNewerCommand(first, second))
   t.notOk(isNewerCommand(first, first))
@@ -57,7 +57,7 @@ t.test('the later of two desired states wins, even with clock skew', async (t) =
 })
 
 t.test('ignores malformed desired states and statuses', async (t) => {
-  const { order, at } = createCommandStamp(undefined, now)
+  const { order, at } = createCommandIdAndTime(undefined, now)
   t.strictSame(parseDesiredState({ run: true, order, at, more: 1 }, now), { ...want(), order, at })
   for (const value of [
     undefined,

@@ -2,12 +2,12 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { CommandStore } from '../../../lib/apps/rollout/command-store.js'
-import { createCommandStamp, type Want } from '../../../lib/apps/rollout/app-state.js'
+import { createCommandIdAndTime, type Want } from '../../../lib/apps/rollout/app-state.js'
 import { tempFolder } from '../fixtures/archive.js'
 
 const now = Date.UTC(2026, 0, 1)
 const want = (before?: Want): Want => {
-  return { run: true, ...createCommandStamp(before, now), peers: undefined, hash: undefined, version: undefined }
+  return { run: true, ...createCommandIdAndTime(before, now), peers: undefined, hash: undefined, version: undefined }
 }
 
 t.test("persists each app's latest desired state across restarts", async (t) => {

@@ -1,13 +1,13 @@
 import t from 'tap'
 import type { SystemName } from '../../../bench/lib/arguments.js'
-import { freshEachRound, runInterleaved } from '../../../bench/lib/interleave.js'
+import { withoutSetup, runInterleaved } from '../../../bench/lib/interleave.js'
 
 const all = { includesSystem: () => true }
-const failing = freshEachRound<'ms'>(() => Promise.reject(new Error('too slow\n    at a stack')))
+const failing = withoutSetup<'ms'>(() => Promise.reject(new Error('too slow\n    at a stack')))
 
 t.test('alternates between the selected systems, and discards warm-up rounds', async (t) => {
   const order: SystemName[] = []
-  const side = (name: SystemName) => freshEachRound(async () => ({ ms: order.push(name) }))
+  const side = (name: SystemName) => withoutSetup(async () => ({ ms: order.push(name) }))
   const starters = { ours: side('ours'), redis: side('redis'), nats: side('nats') }
   const columns = await runInterleaved({ includesSystem: (name) => name !== 'nats' }, starters, {
     rounds: 2,
@@ -20,7 +20,7 @@ t.test('alternates between the selected systems, and discards warm-up rounds', a
 t.test("if another system's benchmark fails, its processes are stopped and the other results are kept", async (t) => {
   let ended = 0
   const redis = async () => ({ ...(await failing()), processes: [{ end: async () => void ended++ }] })
-  const steady = freshEachRound(async () => ({ ms: 1 }))
+  const steady = withoutSetup(async () => ({ ms: 1 }))
   const starters = { redis, serf: () => Promise.reject(new Error('no start')), ours: steady, nats: steady }
   const { ours, rivals = {}, gaveUp } = (await runInterleaved(all, starters, { rounds: 3 }))('ms')
   t.strictSame(gaveUp, { serf: 'no start', redis: 'too slow' })

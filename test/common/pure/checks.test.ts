@@ -67,7 +67,7 @@ const damages: Record<string, () => (i: number) => unknown> = {
   'the timers of a bucket form a ring': () => {
     const expiry = new Expiry()
     const timer = expiry.add(owner, 1)
-    Object.assign(timer, { previousTimed: timer })
+    Object.assign(timer, { previousInBucket: timer })
     return (i) => expiry.add(owner, i)
   },
   'each member is found by its hash': () => {

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { chargeKey, Slices, type Steps } from '../../../lib/common/pure/slices.js'
+import { addKeyCost, Slices, type Steps } from '../../../lib/common/pure/slices.js'
 import { overrideChecks } from '../../fixtures/checks.js'
 
 function* counting(done: string[], name: string, count: number): Steps {
@@ -50,11 +50,11 @@ t.test("a step that processes a long key uses more of the slice's budget than on
   const doneInOneSlice = (keyBytes: number): number => {
     let done = 0
     const slices = new Slices()
-    chargeKey(1e6)
+    addKeyCost(1e6)
     slices.add(
       (function* () {
         for (; done < 100; yield) {
-          chargeKey(keyBytes)
+          addKeyCost(keyBytes)
           done++
         }
       })(),

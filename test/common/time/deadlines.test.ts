@@ -6,8 +6,8 @@ import { assertProperty } from '../../fixtures/holds.js'
 
 class Item implements DeadlineItem {
   readonly dueAt: number
-  previousTimed: DeadlineItem | undefined
-  nextTimed: DeadlineItem | undefined
+  previousInBucket: DeadlineItem | undefined
+  nextInBucket: DeadlineItem | undefined
 
   constructor(dueAt: number) {
     this.dueAt = dueAt

@@ -159,7 +159,9 @@ t.test("a finished method's async context does not retain the state or its event
   const cluster = await Cluster.of(define, { peers: 1 })
   const tea = cluster.at(0).get('tea')
   await cluster.until(Promise.allSettled([tea.change(false), tea.change(true)]))
-  const held = (contexts as Invocation[]).map(({ stateCopy, initial, events }) => stateCopy ?? initial ?? events)
+  const held = (contexts as Invocation[]).map(
+    ({ stateCopy, initialStateBytes, events }) => stateCopy ?? initialStateBytes ?? events,
+  )
   t.strictSame(held, [undefined, undefined])
 })
 

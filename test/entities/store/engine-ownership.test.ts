@@ -20,7 +20,7 @@ function stateOf(n: number): StoredState {
 async function shard() {
   const queue = await openQueue('memory:')
   const values = queue.engine.values!
-  const events = { superseded: () => undefined } as Partial<StoreEvents> as StoreEvents
+  const events = { onShardLost: () => undefined } as Partial<StoreEvents> as StoreEvents
   const writes = new Semaphore({})
   const deps: EngineOwnershipDeps = { clock: systemClock, values, writes, groups, events, onError: () => undefined }
   let [token, revision] = [0, 0]
@@ -108,6 +108,6 @@ t.test('a shard stays flagged as having keepOpen entities if one is added during
   await write(owner, stateOf(1))
   const keys = values.keys.bind(values)
   values.keys = (...args) => keys(...args).finally(() => write(owner, kept))
-  t.strictSame(await owner.keptKeys(), [])
+  t.strictSame(await owner.listKeepOpenKeys(), [])
   t.ok(await values.get(groups.keptShards, '0'))
 })

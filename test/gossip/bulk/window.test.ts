@@ -33,11 +33,11 @@ t.test('a window grows by at most a factor of 16, and never beyond the maximum s
 
 t.test('the measured transfer speed includes the time to the first byte of each response', async (t) => {
   const window = new PullWindow(10_000)
-  t.equal(window.speed, undefined)
+  t.equal(window.bytesPerMs, undefined)
   answered(window, 10_000, 100, 0)
-  t.equal(window.speed, 100)
+  t.equal(window.bytesPerMs, 100)
   answered(window, 10_000, 100, 500)
-  t.equal(window.speed, 50)
+  t.equal(window.bytesPerMs, 50)
 })
 
 t.test('a small, fast response changes neither the window size nor the measured speed', async (t) => {
@@ -45,5 +45,5 @@ t.test('a small, fast response changes neither the window size nor the measured 
   answered(window, 10_000, 100, 0)
   t.equal(answered(window, 100, 2), 50_000)
   t.equal(answered(window, 0, 0), 50_000)
-  t.equal(window.speed, 100)
+  t.equal(window.bytesPerMs, 100)
 })

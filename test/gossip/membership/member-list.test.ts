@@ -98,7 +98,7 @@ t.test('no peer:start notice is emitted for a member that is already dead when i
   const member = home.memberList.getOrAdd(nameOf(1), 1, 7, { how: 'dead', agoMs: 200 }, 1_000) as Member
   home.memberList.introduce(member, bytesOf(''))
   t.same(kinds(home), ['peer:new'])
-  t.same([member.liveness.deadBeat, member.liveness.stoppedAt, home.memberList.liveCount], [7, 800, 0])
+  t.same([member.liveness.heartbeatAtDeath, member.liveness.stoppedAt, home.memberList.liveCount], [7, 800, 0])
 })
 
 t.test('emits peer:stop once with its reason, and peer:start on revival', async (t) => {
@@ -109,7 +109,7 @@ t.test('emits peer:stop once with its reason, and peer:start on revival', async 
   home.memberList.stop(member, 'left', 3_000)
   t.same(home.notices(), [{ kind: 'peer:stop', peer: nameOf(1), reason: 'failed' }])
   t.same(
-    [member.state, member.liveness.deadBeat, member.liveness.stoppedAt, home.memberList.liveCount],
+    [member.state, member.liveness.heartbeatAtDeath, member.liveness.stoppedAt, home.memberList.liveCount],
     ['dead', 5, 2_000, 0],
   )
   home.memberList.revive(member, 3_000)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { PhiAccrualDetector, zScoreToPhi } from '../../../lib/gossip/membership/phi.js'
+import { BasePhiDetector, zScoreToPhi } from '../../../lib/gossip/membership/phi.js'
 import { assertProperty } from '../../fixtures/holds.js'
 
 /**
@@ -35,7 +35,7 @@ t.test('phi never decreases while no heartbeat arrives', async () => {
   const intervals = fc.array(fc.integer({ min: 1, max: 3_000 }), { maxLength: 150 })
   assertProperty(
     fc.property(intervals, fc.nat(20_000), fc.nat(20_000), (intervals, a, b) => {
-      const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
+      const detector = new BasePhiDetector({ firstIntervalMs: 500 })
       let now = 0
       detector.heartbeat(now)
       for (const interval of intervals) detector.heartbeat((now += interval))
@@ -49,7 +49,7 @@ t.test('phi reaches the threshold at the time that deadline() returns', async ()
   const intervals = fc.array(fc.integer({ min: 1, max: 3_000 }), { maxLength: 150 })
   assertProperty(
     fc.property(intervals, fc.double({ min: 0.5, max: 300, noNaN: true }), (intervals, threshold) => {
-      const detector = new PhiAccrualDetector({ firstIntervalMs: 500, acceptablePauseMs: 100 })
+      const detector = new BasePhiDetector({ firstIntervalMs: 500, acceptablePauseMs: 100 })
       let now = 0
       detector.heartbeat(now)
       for (const interval of intervals) detector.heartbeat((now += interval))
@@ -60,7 +60,7 @@ t.test('phi reaches the threshold at the time that deadline() returns', async ()
 })
 
 t.test('phi is 0 before the first heartbeat', async (t) => {
-  const detector = new PhiAccrualDetector()
+  const detector = new BasePhiDetector()
   t.equal(detector.phi(1e9), 0)
   t.equal(detector.deadline(8), Infinity)
   t.equal(detector.lastHeartbeat, undefined)
@@ -69,7 +69,7 @@ t.test('phi is 0 before the first heartbeat', async (t) => {
 })
 
 t.test('expect() restarts the timer without recording an interval', async (t) => {
-  const [expected, beaten] = [new PhiAccrualDetector(), new PhiAccrualDetector()]
+  const [expected, beaten] = [new BasePhiDetector(), new BasePhiDetector()]
   expected.expect(5_000)
   beaten.heartbeat(5_000)
   t.equal(expected.phi(6_500), beaten.phi(6_500))
@@ -79,8 +79,8 @@ t.test('expect() restarts the timer without recording an interval', async (t) =>
 })
 
 t.test('phi stays low when a regular heartbeat is slightly late, and during an acceptable pause', async (t) => {
-  const strict = new PhiAccrualDetector({ firstIntervalMs: 500 })
-  const patient = new PhiAccrualDetector({ firstIntervalMs: 500, acceptablePauseMs: 1_000 })
+  const strict = new BasePhiDetector({ firstIntervalMs: 500 })
+  const patient = new BasePhiDetector({ firstIntervalMs: 500, acceptablePauseMs: 1_000 })
   for (let now = 0; now <= 100_000; now += 500) for (const detector of [strict, patient]) detector.heartbeat(now)
   t.ok(strict.phi(100_625) < 1, 'one deviation late')
   t.ok(strict.phi(101_400) > 8)
@@ -88,7 +88,7 @@ t.test('phi stays low when a regular heartbeat is slightly late, and during an a
 })
 
 t.test('extra heartbeats do not move the deadline of an observer that expects every other heartbeat', async (t) => {
-  const [regular, busy] = [new PhiAccrualDetector(), new PhiAccrualDetector()]
+  const [regular, busy] = [new BasePhiDetector(), new BasePhiDetector()]
   for (const detector of [regular, busy]) detector.expect(0)
   for (let now = 1_000; now <= 50_000; now += 1_000) {
     regular.heartbeat(now, 2, 2)
@@ -99,7 +99,7 @@ t.test('extra heartbeats do not move the deadline of an observer that expects ev
 })
 
 t.test('firstIntervalMs has the weight of two samples', async (t) => {
-  const detector = new PhiAccrualDetector({ firstIntervalMs: 600 })
+  const detector = new BasePhiDetector({ firstIntervalMs: 600 })
   detector.heartbeat(0)
   detector.heartbeat(300)
   const mean = (600 + 600 + 300) / 3
@@ -107,8 +107,8 @@ t.test('firstIntervalMs has the weight of two samples', async (t) => {
 })
 
 t.test('intervals older than the sample window are ignored', async (t) => {
-  const detector = new PhiAccrualDetector({ firstIntervalMs: 100, windowSize: 10 })
-  const fresh = new PhiAccrualDetector({ firstIntervalMs: 100, windowSize: 10 })
+  const detector = new BasePhiDetector({ firstIntervalMs: 100, windowSize: 10 })
+  const fresh = new BasePhiDetector({ firstIntervalMs: 100, windowSize: 10 })
   let now = 0
   detector.heartbeat(now)
   for (let i = 0; i < 50; i++) detector.heartbeat((now += 5_000))
@@ -120,7 +120,7 @@ t.test('intervals older than the sample window are ignored', async (t) => {
 })
 
 t.test("forgive() subtracts the observer's own stall from the time since the last heartbeat", async (t) => {
-  const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
+  const detector = new BasePhiDetector({ firstIntervalMs: 500 })
   detector.heartbeat(0)
   const usual = detector.phi(600)
   detector.forgive(3_000, 3_600)
@@ -130,15 +130,15 @@ t.test("forgive() subtracts the observer's own stall from the time since the las
 })
 
 t.test('repeated heartbeats with the same timestamp record no interval', async (t) => {
-  const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
-  const before = new PhiAccrualDetector({ firstIntervalMs: 500 })
+  const detector = new BasePhiDetector({ firstIntervalMs: 500 })
+  const before = new BasePhiDetector({ firstIntervalMs: 500 })
   before.heartbeat(0)
   for (let i = 0; i < 100; i++) detector.heartbeat(0)
   t.equal(detector.phi(1_000), before.phi(1_000))
 })
 
 t.test('one long outage does not delay the detection of the next one', async (t) => {
-  const detector = new PhiAccrualDetector({ firstIntervalMs: 1_000 })
+  const detector = new BasePhiDetector({ firstIntervalMs: 1_000 })
   let now = 0
   for (let i = 0; i < 100; i++) detector.heartbeat((now += 1_000))
   detector.heartbeat((now += 300_000))

@@ -187,10 +187,10 @@ t.test('the bytes sent never exceed the rate limit by more than one burst and on
       const burst = Math.max(16 << 10, flow.rate / 10)
       let now = 1_000
       let sent = 0
-      flow.allowance(now)
+      flow.getAvailableBytes(now)
       for (const { after, bytes } of sends) {
         now += after
-        if (flow.allowance(now) <= 0) continue
+        if (flow.getAvailableBytes(now) <= 0) continue
         flow.spend(bytes, now)
         sent += bytes
       }
@@ -201,32 +201,32 @@ t.test('the bytes sent never exceed the rate limit by more than one burst and on
 
 t.test('readyAt() returns the time at which the rate limit allows sending again', async (t) => {
   const flow = slowed(5_000)
-  const allowed = flow.allowance(1_000)
+  const allowed = flow.getAvailableBytes(1_000)
   t.equal(flow.readyAt(1_000), 1_000)
   flow.spend(allowed + minRate / 2, 1_000)
   t.equal(flow.readyAt(1_000), 1_500)
   t.equal(flow.readyAt(1_400), 1_500, 'the time does not change while waiting')
-  t.ok(flow.allowance(1_499) <= 0)
-  t.ok(flow.allowance(1_501) > 0)
+  t.ok(flow.getAvailableBytes(1_499) <= 0)
+  t.ok(flow.getAvailableBytes(1_501) > 0)
   t.equal(flow.readyAt(1_501), 1_501)
 })
 
 t.test('an oversized message overdraws the rate limit by at most one burst, which keeps delays short', async (t) => {
   const flow = slowed(5_000)
-  flow.allowance(1_000)
+  flow.getAvailableBytes(1_000)
   flow.spend(100 * mega, 1_000)
   t.equal(flow.readyAt(1_000), 5_000)
 })
 
-t.test('messageBytes() caps the message size at one burst and at the given limit', async (t) => {
-  t.equal(slowed(5_000).messageBytes(60 << 10), 16 << 10)
-  t.equal(new FlowControl().messageBytes(60 << 10), 60 << 10)
+t.test('getMaxMessageBytes() caps the message size at one burst and at the given limit', async (t) => {
+  t.equal(slowed(5_000).getMaxMessageBytes(60 << 10), 16 << 10)
+  t.equal(new FlowControl().getMaxMessageBytes(60 << 10), 60 << 10)
 })
 
-t.test('backlogBudget() caps the backlog at one second of sending and at the given limit', async (t) => {
-  t.ok(about(slowed(10 * mega).backlogBudget(100 * mega), 7.5 * mega))
-  t.equal(slowed(10 * mega).backlogBudget(mega), mega)
-  t.equal(slowed(5_000).backlogBudget(mega), 16 << 10)
+t.test('getBacklogLimit() caps the backlog at one second of sending and at the given limit', async (t) => {
+  t.ok(about(slowed(10 * mega).getBacklogLimit(100 * mega), 7.5 * mega))
+  t.equal(slowed(10 * mega).getBacklogLimit(mega), mega)
+  t.equal(slowed(5_000).getBacklogLimit(mega), 16 << 10)
 })
 
 t.test('an excessive rate limit reported by another peer is capped at the maximum', async (t) => {

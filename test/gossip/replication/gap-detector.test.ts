@@ -56,7 +56,7 @@ t.test('a broadcast with only duplicate entries postpones repair only if an earl
     const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { onBroadcast: () => undefined } }
     const repeated = { member, gap: false, advanced: false, reached: 5, latest: 9 }
     new GapDetector(deps as never).expectMoreEntries(repeated as never, 'stream', 0)
-    return member.isIncoming(1)
+    return member.hasEntriesInFlight(1)
   }
   t.strictSame([isIncoming(false), isIncoming(true)], [false, true])
 })

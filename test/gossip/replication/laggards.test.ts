@@ -184,7 +184,7 @@ function behindMembers(lacksSince: (now: number) => number) {
   const named = (name: string) => members[Number(name)]
   const memberList = { liveCount: 100, getByName: named }
   const legacyMode = { allowsPulls: () => true }
-  const flow = { isOverrun: () => true, ageAfter: (_: number, now: number) => now - lacksSince(now) }
+  const flow = { isReaderOverloaded: () => true, getLagAtVersion: (_: number, now: number) => now - lacksSince(now) }
   return {
     members,
     laggards: new Laggards(memberList as never, legacyMode as never, undefined as never, flow as never),
@@ -194,13 +194,13 @@ function behindMembers(lacksSince: (now: number) => number) {
 t.test('at most 64 members are treated as laggards', async (t) => {
   const { members, laggards } = behindMembers(() => -1_000)
   for (const now of [0, 1_000]) for (const member of members) laggards.recordReceipt(member as never, now)
-  t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
+  t.strictSame([...laggards.getLaggards(1_000)], members.slice(0, 64))
 })
 
 t.test('a member that catches up between stalls is not treated as a laggard', async (t) => {
   const { members, laggards } = behindMembers((now) => now - 1_500)
   for (const now of [0, 2_000, 4_000]) laggards.recordReceipt(members[0] as never, now)
-  t.equal(laggards.current(4_000).size, 0)
+  t.equal(laggards.getLaggards(4_000).size, 0)
 })
 
 long('relays skip a laggard when they forward broadcasts, but skip no other peer', async (t) => {

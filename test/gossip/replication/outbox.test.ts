@@ -5,8 +5,8 @@ import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import type { Send } from '../../../lib/gossip/effects.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Message, readHeader } from '../../../lib/gossip/wire/message.js'
-import { openMessage, Outbox } from '../../../lib/gossip/replication/outbox.js'
-import { sealOverheadBytes } from '../../../lib/net/auth/seal.js'
+import { createMessageReader, Outbox } from '../../../lib/gossip/replication/outbox.js'
+import { encryptionOverheadBytes } from '../../../lib/net/auth/seal.js'
 import { assertProperty } from '../../fixtures/holds.js'
 import { Home, nameOf } from '../fixtures/members.js'
 
@@ -43,7 +43,7 @@ t.test('small messages are sent as datagrams, large ones over connections', asyn
 t.test('the largest datagram fills an MTU of 1,280, including encryption and IPv6 and UDP headers', async (t) => {
   const office = new Office()
   office.outbox.send('news', office.member, [new Uint8Array(office.outbox.maxDatagramBytes)])
-  t.equal(office.sent()!.bytes.length + sealOverheadBytes + 40 + 8, 1_280)
+  t.equal(office.sent()!.bytes.length + encryptionOverheadBytes + 40 + 8, 1_280)
 })
 
 t.test('after three datagrams get no response, small messages use the connection until one arrives', async (t) => {
@@ -71,7 +71,7 @@ t.test('bytes sent over a connection are added to its backlog, but datagrams are
 t.test('a message header identifies its sender', async (t) => {
   const { home, outbox } = new Office()
   home.memberList.self.beat = 7
-  const reader = openMessage(outbox.startMessage(Message.digest).take(), 'stream')
+  const reader = createMessageReader(outbox.startMessage(Message.digest).take(), 'stream')
   t.same(reader && readHeader(reader, outbox.tag), { kind: Message.digest, name: nameOf(0), incarnation: 1, beat: 7 })
 })
 
@@ -82,14 +82,14 @@ t.test('a datagram decodes unchanged, and is rejected if any byte is modified', 
     fc.property(body, fc.nat(10), fc.nat(), fc.integer({ min: 1, max: 255 }), (body, cut, place, change) => {
       outbox.datagram('news', nameOf(1), [body.subarray(0, cut), body.subarray(cut)])
       const bytes = new Uint8Array(Buffer.concat(home.effects.take().sends[0]?.parts ?? []))
-      const reader = openMessage(bytes, 'datagram')
+      const reader = createMessageReader(bytes, 'datagram')
       assert.deepEqual(reader?.source.slice(reader.at, reader.end), body)
       bytes[place % bytes.length]! ^= change
-      assert.equal(openMessage(bytes, 'datagram'), undefined)
+      assert.equal(createMessageReader(bytes, 'datagram'), undefined)
     }),
   )
 })
 
 t.test('a datagram that is too short to contain a checksum is rejected', async (t) => {
-  for (const length of [0, 1, 3]) t.equal(openMessage(new Uint8Array(length), 'datagram'), undefined)
+  for (const length of [0, 1, 3]) t.equal(createMessageReader(new Uint8Array(length), 'datagram'), undefined)
 })

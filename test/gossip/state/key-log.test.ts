@@ -4,7 +4,7 @@ import t from 'tap'
 import { runToCompletion } from '../../../lib/common/pure/slices.js'
 import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { defaultConfig, entryOverheadBytes } from '../../../lib/gossip/config.js'
-import { Kind, omittedSet } from '../../../lib/gossip/state/entry.js'
+import { Kind, omittedSetKind } from '../../../lib/gossip/state/entry.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { sizeOfKeyValue } from '../../../lib/gossip/state/keyed-entries.js'
 import type { KeyLogLimits } from '../../../lib/gossip/state/key-log.js'
@@ -604,7 +604,7 @@ t.test('tombstones are retained while the log is being transferred, up to a time
   /** Advances time while simulating ongoing transfers, which keep postponing the garbage collection of tombstones. */
   const hold = (from: number, until: number): void => {
     for (let now = from; now < until; now += graceMs / 10) {
-      owner.space.keyed.holdTombstones(now)
+      owner.space.keyed.postponeTombstoneGc(now)
       owner.expire(now)
     }
   }
@@ -653,7 +653,7 @@ t.test('invalid records are rejected', async (t) => {
   refused(record(Kind.set, 1, 'k'.repeat(16_385), 'b'), /over the limit/)
   refused(record(Kind.set, 1, '', 'm'.repeat(1_025)), /over the limit/)
   refused((writer) => {
-    writer.raw(Uint8Array.of(omittedSet, 1, 1, 0x61, 8, 0, 0xff))
+    writer.raw(Uint8Array.of(omittedSetKind, 1, 1, 0x61, 8, 0, 0xff))
   }, /leaves out an entry without a reason/)
   refused((writer) => record(Kind.set, 1, 'a', 'b')(writer), /ends too early/)
   refused((writer) => {

@@ -80,7 +80,7 @@ long('a table has the same contents as a Map while it grows and shrinks', async 
       else model.put(key, `${now} `.repeat(random.below(random.below(50) === 0 ? 2_000 : 12)), deadline)
       model.expiry.run(now)
       if (random.below(2_000) === 0) {
-        model.table.unconfirmAll()
+        model.table.markAllUnconfirmed()
         model.resyncedAt = model.version
       }
       if (now % 500 === 0) model.check(model.version - random.below(2 * keys), now)

@@ -36,7 +36,7 @@ t.test('each removal moves only a few entries, and reads stay correct during inc
     assert.ok(moves <= 8)
     allMoves += moves
     if (random.below(100) === 0) {
-      log.unconfirmAll()
+      log.markAllUnconfirmed()
       unconfirmedUntil = version
     }
     const held = [...positions.keys()]

@@ -97,7 +97,7 @@ t.test('a peer that restarts in the middle of a handoff rejects the writer IDs s
   successor.start(2, [leaver])
   cluster.until(() => successor.gossip.view.hasJoined, 5_000)
   successor.receive(
-    stepFrom(leaver, Step.ids, idFields(successor.gossip.tables.checksums.deep, [id])),
+    stepFrom(leaver, Step.ids, idFields(successor.gossip.tables.checksums.withDeletions, [id])),
     'stream',
     leaver.name,
   )
@@ -179,7 +179,7 @@ t.test('a joining peer does not use a spare writer ID if its sender restarts bef
 
 t.test("writer IDs are accepted only over a connection, and only once the sender's tables are in sync", async (t) => {
   const { heir, leaver } = pair()
-  const sum = heir.gossip.tables.checksums.deep
+  const sum = heir.gossip.tables.checksums.withDeletions
   const message = stepFrom(leaver, Step.ids, idFields(sum, ['aa', 'bb', 'aa']))
   const deliver = (bytes: Uint8Array, via: 'stream' | 'datagram' = 'stream') => {
     heir.receive(bytes, via, leaver.name)
@@ -197,7 +197,7 @@ t.test('a malformed list of writer IDs is rejected as a whole, and the number of
   const { heir, leaver } = pair()
   const deliver = (fields: Uint8Array) => heir.receive(stepFrom(leaver, Step.ids, fields), 'stream', leaver.name)
   const list = (length: number, prefix: string) => Array.from({ length }, (_, i) => `${prefix}${i}`)
-  heir.receive(offerFrom(leaver, heir.gossip.tables.checksums.deep), 'stream', leaver.name)
+  heir.receive(offerFrom(leaver, heir.gossip.tables.checksums.withDeletions), 'stream', leaver.name)
   const malformed = [['aa', ''], ['aa', 'a\0b'], ['aa', 'ää'], ['aa', 'a'.repeat(15)], list(maxSpareIds + 1, 'a')]
     .map((ids) => idFields(0, ids))
     .concat([idFields(0, ['aa', 'bb']).subarray(0, -1), Uint8Array.of(0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x7f)])

@@ -41,7 +41,11 @@ for (const isSigned of [false, true]) {
     const { tables } = peer(isSigned)
     const reader = new EntryReader(tables, isSigned ? name : undefined)
     reader.read(new Reader(stream), 50)
-    t.strictSame([reader.merged, reader.checksums?.deep], [11, tables.checksums.deep], 'one deletion has expired')
+    t.strictSame(
+      [reader.merged, reader.checksums?.withDeletions],
+      [11, tables.checksums.withDeletions],
+      'one deletion has expired',
+    )
   })
 
   long(`corrupted entries are either rejected, or merged in a form that can be relayed${signed}`, async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
-import { crossings, thresholds } from '../../../lib/common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../../lib/common/pure/thresholds.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { SmallTableKeys } from '../../../lib/gossip/tables/small-table-keys.js'
@@ -61,7 +61,7 @@ t.test('a table behaves like a Map, including iteration and TTLs, when its stora
   const kinds = ['set', 'set', 'set', 'lease', 'delete', 'delete', 'pass', 'slice', 'begin', 'walk', 'next', 'next']
   const step = fc.tuple(fc.constantFrom(...kinds), fc.nat(2), fc.nat(7), fc.nat(255))
   const periodMs = 20_000
-  const before = { ...crossings }
+  const before = { ...thresholdHits }
   let shrunk = 0
   assertProperty(
     fc.property(fc.array(step, { maxLength: 250, size: 'max' }), (steps) => {
@@ -120,9 +120,9 @@ t.test('a table behaves like a Map, including iteration and TTLs, when its stora
     150,
   )
   const counts = [
-    crossings.maxSmallTableKeys - before.maxSmallTableKeys,
+    thresholdHits.maxSmallTableKeys - before.maxSmallTableKeys,
     shrunk,
-    crossings.minAbandonedRows - before.minAbandonedRows,
+    thresholdHits.minAbandonedRows - before.minAbandonedRows,
   ]
   t.ok(Math.min(...counts) > 50, `tables grew, tables shrank and pools changed so often: ${counts.join(', ')}`)
 })

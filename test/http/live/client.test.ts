@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import t from 'tap'
 import type { WebSocket } from 'ws'
 import { LiveClient } from '../../../lib/http/live/client.js'
-import { LiveClose, type LiveMessage, type LiveSnapshot } from '../../../lib/http/live/protocol.js'
+import { LiveCloseCode, type LiveMessage, type LiveSnapshot } from '../../../lib/http/live/protocol.js'
 import { ActivityStream } from '../../../lib/http/live/activity.js'
 import { fakePort } from './fixtures/port.js'
 import { resultOf } from './fixtures/steps.js'
@@ -127,14 +127,14 @@ t.test('a client is disconnected after 30 s with a large backlog', async (t) => 
   t.strictSame(socket.closed, [])
   fake.pass(2_000)
   update(3)
-  t.strictSame(socket.closed, [LiveClose.slow, 'terminated'])
+  t.strictSame(socket.closed, [LiveCloseCode.slow, 'terminated'])
   t.equal(closed.length, 1)
 })
 
 t.test('a client that sends no hello message is disconnected after 10 s', async (t) => {
   const { socket, fake } = clientFor()
   fake.pass(10_000)
-  t.strictSame(socket.closed, [LiveClose.timeout])
+  t.strictSame(socket.closed, [LiveCloseCode.timeout])
   const polite = clientFor()
   polite.socket.says(hello)
   polite.fake.pass(60_000)
@@ -171,16 +171,16 @@ t.test('invalid messages close the connection', async (t) => {
     const { socket } = clientFor()
     socket.says(hello)
     socket.says(said)
-    t.strictSame(socket.closed, [LiveClose.badRequest], JSON.stringify(said).slice(0, 60))
+    t.strictSame(socket.closed, [LiveCloseCode.badRequest], JSON.stringify(said).slice(0, 60))
   }
   for (const raw of ['', '{', 'null', '[]', '1']) {
     const { socket } = clientFor()
     socket.emit('message', Buffer.from(raw), false)
-    t.strictSame(socket.closed, [LiveClose.badRequest], raw)
+    t.strictSame(socket.closed, [LiveCloseCode.badRequest], raw)
   }
   const { socket, update } = clientFor()
   socket.emit('message', Buffer.from(JSON.stringify(hello)), true)
-  t.strictSame(socket.closed, [LiveClose.badRequest], 'binary')
+  t.strictSame(socket.closed, [LiveCloseCode.badRequest], 'binary')
   socket.says(hello)
   update(1)
   t.strictSame([socket.sent, socket.closed.length], [[], 1], 'messages after the close are ignored')

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { systemClock, type Clock } from '../../../lib/common/time/clock.js'
-import { LiveClose, sampleIntervalMs } from '../../../lib/http/live/protocol.js'
+import { LiveCloseCode, sampleIntervalMs } from '../../../lib/http/live/protocol.js'
 import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
@@ -234,22 +234,22 @@ t.test('invalid, oversized or too frequent client messages close the connection'
   const rude = new FeedClient(t, a)
   await once(rude.socket, 'open')
   rude.say({ type: 'want', want: {} })
-  t.equal(await rude.closed(), LiveClose.badRequest)
+  t.equal(await rude.closed(), LiveCloseCode.badRequest)
   const old = await new FeedClient(t, a).hello({}, { version: 0 })
-  t.equal(await old.closed(), LiveClose.version)
+  t.equal(await old.closed(), LiveCloseCode.version)
   const odd = await new FeedClient(t, a).hello({ keys: { text: 7 as never } })
-  t.equal(await odd.closed(), LiveClose.badRequest)
+  t.equal(await odd.closed(), LiveCloseCode.badRequest)
   const loud = await new FeedClient(t, a).hello()
   for (let i = 0; i < 60; i++) loud.say({ type: 'want', want: { stream: null } })
-  t.equal(await loud.closed(), LiveClose.badRequest)
+  t.equal(await loud.closed(), LiveCloseCode.badRequest)
   const large = await new FeedClient(t, a).hello({}, { token: 'x'.repeat(10_000) })
   t.equal(await large.closed(), 1009)
 })
 
 t.test("a private peer's feed requires the token", async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
-  t.equal(await (await new FeedClient(t, a).hello()).closed(), LiveClose.unauthorized)
-  t.equal(await (await new FeedClient(t, a).hello({}, { token: 'wrong-secret' })).closed(), LiveClose.unauthorized)
+  t.equal(await (await new FeedClient(t, a).hello()).closed(), LiveCloseCode.unauthorized)
+  t.equal(await (await new FeedClient(t, a).hello({}, { token: 'wrong-secret' })).closed(), LiveCloseCode.unauthorized)
   const withToken = await new FeedClient(t, a).hello({}, { token: 'long-secret' })
   await withToken.until(() => withToken.mirror.self)
   t.equal(withToken.mirror.self?.writes, 'token')

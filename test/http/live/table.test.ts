@@ -1,8 +1,8 @@
 import t from 'tap'
-import { Table } from '../../../lib/http/live/table.js'
+import { FeedTable } from '../../../lib/http/live/table.js'
 
 t.test('an update returns new rows, changed fields, and the keys of removed rows', async (t) => {
-  const table = new Table<{ key: string; a: number | null; b: string }>()
+  const table = new FeedTable<{ key: string; a: number | null; b: string }>()
   t.equal(table.update([]), undefined)
   t.strictSame(table.update([{ key: 'x', a: 1, b: '' }]), { set: [{ key: 'x', a: 1, b: '' }] })
   t.equal(table.update([{ key: 'x', a: 1, b: '' }]), undefined)

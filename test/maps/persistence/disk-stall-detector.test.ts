@@ -41,7 +41,7 @@ t.test('a hung disk is reported as a problem within 30 s, and the problem clears
   t.equal(problems.counts.disk, 1)
   disk.delayMs = 0
   await sim.run(85_000)
-  t.strictSame([problems.counts.disk, problems.startedCounts.disk, lines.length], [1, 1, 1])
+  t.strictSame([problems.counts.disk, problems.totalCounts.disk, lines.length], [1, 1, 1])
   await sim.run(30_000)
   t.equal(problems.counts.disk, 0)
 })
@@ -63,7 +63,7 @@ t.test('a slow save is not reported as a disk stall while it keeps making progre
   const startedAt = sim.now()
   await peer.flushShared()
   t.ok(sim.now() - startedAt > 40_000)
-  t.equal(problems.startedCounts.disk, 0)
+  t.equal(problems.totalCounts.disk, 0)
   disk.delayMs = 0
 })
 

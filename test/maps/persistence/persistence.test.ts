@@ -151,7 +151,7 @@ t.test('a full disk is reported once, and saving resumes automatically', async (
   await t.rejects(peer.flushShared(), { code: 'ENOSPC' })
   await sim.run(60_000)
   const { problems } = getPeerPort(peer)
-  t.strictSame([errors, problems.counts.disk, problems.startedCounts.disk], [['ENOSPC'], 1, 1])
+  t.strictSame([errors, problems.counts.disk, problems.totalCounts.disk], [['ENOSPC'], 1, 1])
   disk.isFull = false
   await sim.run(20_000)
   t.equal(problems.counts.disk, 0)

@@ -48,7 +48,7 @@ t.test('active senders are kept, and idle senders are eventually evicted', async
   for (let now = 100; now <= 1_900; now += 100) t.ok(filter.isNew('loud', now, now))
   t.notOk(filter.isNew('quiet', 1, 1_950), 'not yet')
   for (let now = 2_000; now <= 5_000; now += 100) t.ok(filter.isNew('loud', now, now))
-  t.equal(filter.senders, 1)
+  t.equal(filter.senderCount, 1)
   t.notOk(filter.isNew('loud', 4_900, 5_000))
   t.ok(filter.isNew('quiet', 1, 5_000))
 })
@@ -56,6 +56,6 @@ t.test('active senders are kept, and idle senders are eventually evicted', async
 t.test('the number of tracked senders is bounded', async (t) => {
   const filter = new ReplayFilter(1_000, 0)
   for (let i = 0; i < 100_000; i++) filter.isNew(`sender ${i}`, 0, 0)
-  t.ok(filter.senders > 32_768 && filter.senders <= 65_536, String(filter.senders))
+  t.ok(filter.senderCount > 32_768 && filter.senderCount <= 65_536, String(filter.senderCount))
   t.notOk(filter.isNew('sender 99999', 0, 0))
 })

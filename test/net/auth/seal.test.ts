@@ -1,14 +1,14 @@
 import { randomBytes } from 'node:crypto'
 import t from 'tap'
 import { Keyring } from '../../../lib/net/auth/keyring.js'
-import { Seal, sealOverheadBytes } from '../../../lib/net/auth/seal.js'
+import { DatagramCipher, encryptionOverheadBytes } from '../../../lib/net/auth/seal.js'
 
 const [old, young] = ['the old key of the cluster', 'the new key of the cluster']
-function sealOf(keys: string[], wall?: () => number, cluster = 'test'): Seal {
-  return new Seal(new Keyring(keys, cluster), wall)
+function sealOf(keys: string[], wall?: () => number, cluster = 'test'): DatagramCipher {
+  return new DatagramCipher(new Keyring(keys, cluster), wall)
 }
 
-function text(opened: ReturnType<Seal['open']>): string {
+function text(opened: ReturnType<DatagramCipher['open']>): string {
   return 'cause' in opened ? `! ${opened.reason}` : Buffer.from(opened).toString()
 }
 
@@ -20,7 +20,7 @@ t.test('messages of any length round-trip, with a fixed encryption overhead', as
   for (const length of [0, 1, 100, 1_360, 70_000]) {
     const message = randomBytes(length)
     const sealed = a.seal([message])
-    t.equal(sealed.length, length + sealOverheadBytes)
+    t.equal(sealed.length, length + encryptionOverheadBytes)
     t.ok(message.equals(b.open(sealed) as Uint8Array))
   }
 })

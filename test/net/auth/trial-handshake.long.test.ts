@@ -1,10 +1,10 @@
 import t from 'tap'
-import { trialHandshake } from '../../../lib/net/auth/trial-handshake.js'
+import { runTrialHandshake } from '../../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, skipWithoutOpenssl } from '../../fixtures/issuer.js'
 
 t.test('a trial handshake rejects a certificate with a wrong usage', { skip: skipWithoutOpenssl }, async (t) => {
   const root = authority('root')
-  const reasonFor = (extension: string) => trialHandshake(certificate(root, undefined, extension))
+  const reasonFor = (extension: string) => runTrialHandshake(certificate(root, undefined, extension))
   t.equal(await reasonFor(''), undefined)
   t.type(await reasonFor('keyUsage=critical,keyCertSign'), 'string')
   t.match(await reasonFor('1.2.3.4=critical,ASN1:NULL'), /critical extension/)

@@ -2,7 +2,14 @@ import { brotliCompressSync } from 'node:zlib'
 import fc from 'fast-check'
 import t from 'tap'
 import { compress, decompress, negotiateCompression } from '../../../lib/net/tcp/compression.js'
-import { bulkBit, maxChunkBytes, encodeAcks, encodeChunks, FrameDecoder, moreBit } from '../../../lib/net/tcp/frame.js'
+import {
+  bulkBit,
+  maxChunkBytes,
+  encodeAcks,
+  encodeChunks,
+  FrameDecoder,
+  moreChunksBit,
+} from '../../../lib/net/tcp/frame.js'
 import { FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
 import { assertProperty } from '../../fixtures/holds.js'
 import { logText, noise } from '../fixtures/compressible.js'
@@ -125,7 +132,7 @@ t.test('frame and chunk size limits apply to the decompressed data', async (t) =
   const frame = Buffer.alloc(100_001)
   t.equal(decoderOf(100_001).decoder.push(wireOf(queueOf(frame))), undefined)
   t.match(decoderOf(100_000).decoder.push(wireOf(queueOf(frame))), { cause: 'size', reason: /^frame of more/ })
-  const short = { header: bulkBit + moreBit + compressedBit + 8_192, parts: [payloadOf(60_000, 8_192)] }
+  const short = { header: bulkBit + moreChunksBit + compressedBit + 8_192, parts: [payloadOf(60_000, 8_192)] }
   t.match(decoderOf().decoder.push(Buffer.concat(encodeChunks([short]))), { reason: /not the last/ })
 })
 

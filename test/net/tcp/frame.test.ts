@@ -7,7 +7,7 @@ import {
   maxChunkBytes,
   encodeChunks,
   FrameDecoder,
-  moreBit,
+  moreChunksBit,
 } from '../../../lib/net/tcp/frame.js'
 import { FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
 import { assertProperty } from '../../fixtures/holds.js'
@@ -60,7 +60,7 @@ t.test('frames are decoded however the stream is split', async () => {
         if (decoder.push(bytes.subarray(at, at + cut)) !== undefined) return false
         at += cut
       }
-      return !decoder.hasPartialFrame && decoder.heldBytes === 0 && inOrder(frames) === inOrder(sent)
+      return !decoder.hasPartialFrame && decoder.bufferedBytes === 0 && inOrder(frames) === inOrder(sent)
     }),
     150,
   )
@@ -100,7 +100,7 @@ t.test('invalid input never throws, and memory use stays proportional to the inp
       for (const piece of pieces) {
         total += piece.length
         if (decoder.push(piece) !== undefined) return true
-        if (decoder.heldBytes > 1_024 + 2 * total) return false
+        if (decoder.bufferedBytes > 1_024 + 2 * total) return false
       }
       return true
     }),
@@ -111,9 +111,9 @@ t.test('invalid input never throws, and memory use stays proportional to the inp
 t.test('a length header allocates nothing until the payload arrives', async (t) => {
   const { decoder } = decoderOf()
   t.equal(decoder.push(header(maxChunkBytes)), undefined)
-  t.equal(decoder.heldBytes, 0)
+  t.equal(decoder.bufferedBytes, 0)
   decoder.push(Buffer.alloc(10))
-  t.ok(decoder.heldBytes <= 1_024)
+  t.ok(decoder.bufferedBytes <= 1_024)
   t.ok(decoder.hasPartialFrame)
 })
 
@@ -122,15 +122,15 @@ t.test('invalid lengths are rejected before the payload arrives', async (t) => {
     [maxChunkBytes + 1, /chunk of 65537 bytes/],
     [0x3fff_ffff, /chunk of/],
     [0xffff_ffff, /chunk of/],
-    [moreBit + 5, /not the last/],
-    [moreBit + maxChunkBytes, /not the last/],
-    [bulkBit + moreBit + 5, /not the last/],
+    [moreChunksBit + 5, /not the last/],
+    [moreChunksBit + maxChunkBytes, /not the last/],
+    [bulkBit + moreChunksBit + 5, /not the last/],
     [bulkBit, /empty chunk/],
   ]
   for (const [value, reason] of refusals) {
     const { frames, decoder } = decoderOf()
     t.match(decoder.push(header(value))?.reason, reason)
-    t.equal(frames.length + decoder.heldBytes, 0)
+    t.equal(frames.length + decoder.bufferedBytes, 0)
   }
   t.match(decoderOf(100).decoder.push(header(101)), { cause: 'size', reason: /frame of more than 100 bytes/ })
   t.equal(decoderOf(100).decoder.push(header(100)), undefined)
@@ -138,7 +138,7 @@ t.test('invalid lengths are rejected before the payload arrives', async (t) => {
 
 t.test('a multi-chunk frame is rejected as soon as a chunk would exceed the frame size limit', async (t) => {
   const { frames, decoder } = decoderOf(2 * maxChunkBytes)
-  const chunk = Buffer.concat([header(bulkBit + moreBit + maxChunkBytes), Buffer.alloc(maxChunkBytes)])
+  const chunk = Buffer.concat([header(bulkBit + moreChunksBit + maxChunkBytes), Buffer.alloc(maxChunkBytes)])
   t.equal(decoder.push(chunk), undefined)
   t.equal(decoder.push(chunk), undefined)
   t.match(decoder.push(header(bulkBit + 1))?.reason, /frame of more than 131072 bytes/)
@@ -149,9 +149,9 @@ t.test('small frames are delivered between the chunks of a large frame', async (
   const { frames, decoder } = decoderOf()
   const piece = Buffer.alloc(maxChunkBytes, 1)
   const chunks = [
-    { header: bulkBit + moreBit + maxChunkBytes, parts: [piece] },
+    { header: bulkBit + moreChunksBit + maxChunkBytes, parts: [piece] },
     small(Buffer.from('small')),
-    { header: bulkBit + moreBit + maxChunkBytes, parts: [piece] },
+    { header: bulkBit + moreChunksBit + maxChunkBytes, parts: [piece] },
     small(Buffer.from('also')),
     { header: bulkBit + 3, parts: [Buffer.from('end')] },
   ]

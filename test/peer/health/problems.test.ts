@@ -25,7 +25,7 @@ t.test('a recurring problem is logged once when it starts and once when it is re
   world.now += 2_000
   problems.expire()
   t.strictSame(log.infos, ['telepathine a:1: resolved 12 s after it was reported: it threw'])
-  t.strictSame([problems.counts.push, problems.startedCounts.push, problems.active], [0, 1, []])
+  t.strictSame([problems.counts.push, problems.totalCounts.push, problems.active], [0, 1, []])
 })
 
 t.test('untrusted text cannot inject lines, flood the log or crowd out other kinds of problems', async (t) => {

@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Telepathine, type HTTPOptions } from '../../../lib/index.js'
-import { liveProtocol, liveVersion } from '../../../lib/http/live/protocol.js'
+import { liveProtocol, liveProtocolVersion } from '../../../lib/http/live/protocol.js'
 import type { SharedServer } from '../../../lib/peer/serving/user-server.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { ask } from '../../http/fixtures/ask.js'
@@ -119,7 +119,7 @@ t.test('WebSocket requests under http.path go to the peer, and all others go to 
   t.equal(String((await once(open('/socket'), 'message'))[0]), 'from the server')
   const live = open('/cluster/live', liveProtocol)
   await once(live, 'open')
-  live.send(JSON.stringify({ type: 'hello', version: liveVersion, token }))
+  live.send(JSON.stringify({ type: 'hello', version: liveProtocolVersion, token }))
   t.match(JSON.parse(String((await once(live, 'message'))[0])), { type: 'snapshot', self: { writes: 'token' } })
   t.match(await once(open('/cluster/nothing'), 'error'), [{ message: /404/ }])
   t.match(await once(open('/nothing'), 'error'), [{ message: /400/ }], "the server's own response")

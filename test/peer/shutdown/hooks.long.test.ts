@@ -38,7 +38,7 @@ async function withApp(t: Test, program: string) {
     ask: (input: unknown) => work.request('apps/zoo/w', input).catch(() => 'failed'),
     notes: () => readFileSync(join(app, 'notes'), 'utf8').split('\n').slice(0, -1),
     release: () => writeFiles(app, { go: '' }),
-    losses: () => [...getPeerPort(peer).problems.losses.values()].map(({ what, recordReport }) => [what, recordReport]),
+    losses: () => [...getPeerPort(peer).problems.losses.values()].map(({ what, count }) => [what, count]),
   }
 }
 
@@ -50,7 +50,7 @@ t.test('a worker app finishes its task within the grace period and then exits', 
   const answer = ask(1)
   await until(() => notes().length === 1)
   const stopped = peer.stop({ grace: 20_000 })
-  await until(() => getPeerPort(peer).shutdown.isFinishing)
+  await until(() => getPeerPort(peer).shutdown.isStoppingLayers)
   await Promise.all([release(), stopped])
   t.strictSame([await answer, losses(), isAlive(Number(notes()[0]))], ['done', [], false])
 })

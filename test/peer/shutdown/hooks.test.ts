@@ -35,8 +35,7 @@ async function clusterOf(count: number) {
 
 function lossesOf(peer: Telepathine): Record<string, number> {
   const sums: Record<string, number> = {}
-  for (const { what, recordReport } of getPeerPort(peer).problems.losses.values())
-    sums[what] = (sums[what] ?? 0) + recordReport
+  for (const { what, count } of getPeerPort(peer).problems.losses.values()) sums[what] = (sums[what] ?? 0) + count
   return sums
 }
 

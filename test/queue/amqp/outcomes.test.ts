@@ -15,7 +15,7 @@ t.test('while the outcome stream is replayed, listeners are not called until the
   const seen: string[] = []
   outcomes.watch('x', (outcome) => seen.push(String(outcome)))
   outcomes.watch('y', (outcome) => seen.push(String(outcome)))
-  outcomes.restart()
+  outcomes.resetForReplay()
   outcomes.add('x', bytes('failed'))
   outcomes.add('y', bytes('done'))
   t.equal(outcomes.get('x'), undefined)
@@ -57,7 +57,7 @@ t.test('concurrent catchUp() calls are batched, with one marker message in fligh
 
 t.test('the cache returns no outcomes after a failed catchUp(), until a later one succeeds', async (t) => {
   const outcomes = new OutcomeCache(60_000)
-  outcomes.restart()
+  outcomes.resetForReplay()
   outcomes.add('x', bytes('one'))
   await t.rejects(
     outcomes.catchUp(async () => Promise.reject(new Error('away'))),

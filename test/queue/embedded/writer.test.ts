@@ -1,10 +1,10 @@
 import t from 'tap'
 import { EmbeddedJobStore } from '../../../lib/queue/embedded/job-store.js'
-import { type Transactions, Writer } from '../../../lib/queue/embedded/writer.js'
+import { type TransactionRunner, BatchWriter } from '../../../lib/queue/embedded/writer.js'
 import { UndoableTable } from '../fixtures/undoable.js'
 
 /** A fake store that simulates LMDB commit errors: the next `failing` transactions fail and roll back. */
-class Store implements Transactions {
+class Store implements TransactionRunner {
   readonly table = new UndoableTable()
   readonly jobStore = new EmbeddedJobStore(this.table)
   committed = 0
@@ -29,7 +29,7 @@ const job = (token: string) => {
 
 t.test('batches writes made in the same tick, or during a transaction, into one transaction', async (t) => {
   const store = new Store()
-  const writer = new Writer(store, store.jobStore, () => undefined)
+  const writer = new BatchWriter(store, store.jobStore, () => undefined)
   const add = (token: string) => writer.write((jobStore, now) => jobStore.add(job(token), now))
   const first = add('a').then(() => add('d'))
   await Promise.all([add('b'), add('c'), first])
@@ -46,7 +46,7 @@ t.test('batches writes made in the same tick, or during a transaction, into one 
 
 t.test('writeLast() callbacks run after all write() callbacks in the same transaction', async (t) => {
   const store = new Store()
-  const writer = new Writer(store, store.jobStore, () => undefined)
+  const writer = new BatchWriter(store, store.jobStore, () => undefined)
   const order: string[] = []
   await Promise.all([
     writer.writeLast(() => order.push('last')),
@@ -59,7 +59,7 @@ t.test('writeLast() callbacks run after all write() callbacks in the same transa
 t.test('retries a transaction once if LMDB fails to commit it', async (t) => {
   const store = new Store()
   const heard: string[][] = []
-  const writer = new Writer(store, store.jobStore, (notices) => heard.push([...notices]))
+  const writer = new BatchWriter(store, store.jobStore, (notices) => heard.push([...notices]))
   store.failing = 1
   let runs = 0
   const isNew = await writer.write((jobStore, now, notices) => {
@@ -81,7 +81,7 @@ t.test('retries a transaction once if LMDB fails to commit it', async (t) => {
 t.test('rejects writes if the retried commit also fails, but accepts later writes', async (t) => {
   const store = new Store()
   const heard: string[][] = []
-  const writer = new Writer(store, store.jobStore, (notices) => heard.push([...notices]))
+  const writer = new BatchWriter(store, store.jobStore, (notices) => heard.push([...notices]))
   store.failing = 2
   const add = () =>
     writer.write((jobStore, now, notices) => {
@@ -101,7 +101,7 @@ t.test('rejects writes if the retried commit also fails, but accepts later write
 
 t.test('a write that throws does not affect the other writes in its transaction', async (t) => {
   const store = new Store()
-  const writer = new Writer(store, store.jobStore, () => undefined)
+  const writer = new BatchWriter(store, store.jobStore, () => undefined)
   const failing = writer.write(() => {
     throw new RangeError('mine')
   })
@@ -113,7 +113,7 @@ t.test('a write that throws does not affect the other writes in its transaction'
 
 t.test('close() lets the current transaction finish, and rejects later writes', async (t) => {
   const store = new Store()
-  const writer = new Writer(store, store.jobStore, () => undefined)
+  const writer = new BatchWriter(store, store.jobStore, () => undefined)
   const add = (token: string) => writer.write((jobStore, now) => jobStore.add(job(token), now))
   const added = add('a')
   await new Promise((resolve) => setImmediate(resolve))

@@ -11,7 +11,7 @@ import { missing, nats } from '../fixtures/servers.js'
 
 t.setTimeout(fileTimeoutMs)
 
-const result = { form: 0, bytes: new Uint8Array(1), blob: undefined } as const
+const result = { format: 0, bytes: new Uint8Array(1), blob: undefined } as const
 const done = encodeOutcome({ isDone: true, peer: 'p', attempt: 1, result })
 
 t.test('JetStream consumers', { skip: missing('nats-server') ?? false }, async (t) => {

@@ -4,7 +4,7 @@ import t, { type Test } from 'tap'
 import type { NewJob } from '../../../lib/queue/engine.js'
 import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { StreamRecords } from '../../../lib/queue/jetstream/records.js'
-import { Streams } from '../../../lib/queue/jetstream/streams.js'
+import { QueueStreams } from '../../../lib/queue/jetstream/streams.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
 import { missing, nats } from '../fixtures/servers.js'
 
@@ -41,7 +41,7 @@ t.test('schedule records on JetStream', { skip: missing('nats-server') ?? false 
       await nc.close()
       messages.close()
     })
-    const streams = new Streams(nc, jsm, messages, 60_000)
+    const streams = new QueueStreams(nc, jsm, messages, 60_000)
     await streams.prepare(1)
     return { nc, jsm, messages, streams, records: new StreamRecords(messages, streams, add) }
   }

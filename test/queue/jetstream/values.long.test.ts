@@ -4,7 +4,7 @@ import t, { type Test } from 'tap'
 import { requireCapability } from '../../../lib/queue/capabilities.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
 import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
-import { Streams } from '../../../lib/queue/jetstream/streams.js'
+import { QueueStreams } from '../../../lib/queue/jetstream/streams.js'
 import { StreamValues } from '../../../lib/queue/jetstream/values.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
 import { fileTimeoutMs } from '../../fixtures/limits.js'
@@ -29,7 +29,7 @@ t.test('key-value storage on a single JetStream server', { skip }, async (t) => 
       await nc.close()
       messages.close()
     })
-    const streams = new Streams(nc, jsm, messages, 60_000)
+    const streams = new QueueStreams(nc, jsm, messages, 60_000)
     await streams.prepare(1)
     return { jsm, messages, values: new StreamValues(messages, streams) }
   }

@@ -35,7 +35,7 @@ function sharedLock(t: Test, count: number, reportsPlaces = true) {
     let isRequested = false
     const step = (isLook: boolean): void => {
       const args: BatchArguments = {}
-      locks.contribute(args, isLook)(groupEvents(answer(process, args)))
+      locks.addToBatch(args, isLook)(groupEvents(answer(process, args)))
       if (args.ended_locks?.length) locks.wake(toHex('l'))
     }
     const request = (): void => {

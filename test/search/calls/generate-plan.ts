@@ -40,14 +40,14 @@ export class CallGenerator {
   next(given: Payload, wanted: number): CallCommand {
     const kind = this.#oneOf(...this.#kinds)
     const large: Payload = { shape: this.#oneOf('bytes', 'text'), size: this.#oneOf(49_153, 65_536, 400_000) }
-    const payload = this.#rollTrait('pieces') ? large : given
+    const payload = this.#shouldUseTrait('pieces') ? large : given
     const affordable = Math.ceil(maxCommandBytes / (payload.size + 2_000) / (kind === 'gather' ? 20 : 1))
     const isBacklog = kind === 'push' && randomChance(this.#random, 0.4)
-    const count = Math.min(isBacklog || this.#rollTrait('burst') ? this.#oneOf(10, 60) : wanted, 300, affordable)
+    const count = Math.min(isBacklog || this.#shouldUseTrait('burst') ? this.#oneOf(10, 60) : wanted, 300, affordable)
     const hasSource = randomChance(this.#random, kind === 'stream' ? 0.9 : 0.1)
     // Pushes never hang, because a hanging push holds its slot until its deadline, so a queue of them would outlast the
     // run.
-    const hangs = hasSource && kind !== 'push' && this.#rollTrait('hang')
+    const hangs = hasSource && kind !== 'push' && this.#shouldUseTrait('hang')
     const timeout = this.#oneOf(undefined, undefined, this.#randomDelayMs() + 1, 2_000, 30_000)
     const isEndless = hangs && timeout === undefined
     return {
@@ -56,13 +56,13 @@ export class CallGenerator {
       ...payload,
       count,
       takesMs: isBacklog ? 8_000 : this.#oneOf(0, 0, 20, 8_000),
-      fails: this.#rollTrait('fail'),
+      fails: this.#shouldUseTrait('fail'),
       idempotent: kind !== 'gather' && randomChance(this.#random, 0.3),
       ...(timeout !== undefined && { timeout }),
-      ...(kind !== 'gather' && this.#rollTrait('select') && { key: this.#oneOf('a', 'b') }),
-      ...((kind === 'request' || kind === 'push') && this.#rollTrait('wait') && { waits: true }),
-      ...(count <= 3 && this.#rollTrait('block') && { blocksMs: this.#oneOf(500, 3_000, 10_000) }),
-      ...((isEndless || this.#rollTrait('abort')) && { abortMs: this.#randomDelayMs() }),
+      ...(kind !== 'gather' && this.#shouldUseTrait('select') && { key: this.#oneOf('a', 'b') }),
+      ...((kind === 'request' || kind === 'push') && this.#shouldUseTrait('wait') && { waits: true }),
+      ...(count <= 3 && this.#shouldUseTrait('block') && { blocksMs: this.#oneOf(500, 3_000, 10_000) }),
+      ...((isEndless || this.#shouldUseTrait('abort')) && { abortMs: this.#randomDelayMs() }),
       ...(hasSource && {
         source: this.#oneOf('generator', 'readable', 'iterator', 'emit' as const),
         chunks: Math.min(this.#oneOf(0, 1, 5, 20, 700), Math.ceil(affordable / count)),
@@ -70,7 +70,7 @@ export class CallGenerator {
       }),
       ...((kind === 'stream' || kind === 'gather') && {
         readMs: this.#oneOf(0, 0, 10),
-        ...(this.#rollTrait('abort') && { reads: this.#oneOf(1, 2, 10) }),
+        ...(this.#shouldUseTrait('abort') && { reads: this.#oneOf(1, 2, 10) }),
       }),
     }
   }
@@ -83,7 +83,7 @@ export class CallGenerator {
     return this.#random.below(this.#oneOf(3, 10, 100, 12_000))
   }
 
-  #rollTrait(what: CallTrait): boolean {
+  #shouldUseTrait(what: CallTrait): boolean {
     return randomChance(this.#random, this.#chances[what])
   }
 

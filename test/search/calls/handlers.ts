@@ -17,12 +17,12 @@ export interface Chunk {
  */
 export class CallHandlers {
   /** Number of handlers that are waiting for a timer. */
-  sleeping = 0
+  sleepingCount = 0
   /**
    * Number of iterators and `Readable` streams that handlers have returned, and that haven't finished or been closed
    * yet.
    */
-  openSources = 0
+  openStreamCount = 0
   mayBlock = true
   maySleep = true
   readonly #host: CallHost
@@ -57,7 +57,7 @@ export class CallHandlers {
     }
     const chunks = generateChunks(behaviour, value)
     if (source === 'generator') return chunks
-    const close = this.#trackSource()
+    const close = this.#trackOpenStream()
     const next = async (): Promise<IteratorResult<Chunk>> => {
       const step = await chunks.next().catch((error: unknown) => {
         close()
@@ -78,19 +78,19 @@ export class CallHandlers {
   }
 
   /** Increments `openSources`, and returns an idempotent function that decrements it again. */
-  #trackSource(): () => void {
+  #trackOpenStream(): () => void {
     let isOpen = true
-    this.openSources++
+    this.openStreamCount++
     return () => {
-      if (isOpen) this.openSources--
+      if (isOpen) this.openStreamCount--
       isOpen = false
     }
   }
 
   async #sleep(ms: number): Promise<void> {
-    this.sleeping++
+    this.sleepingCount++
     await new Promise<void>((resolve) => this.#host.after(ms, resolve))
-    this.sleeping--
+    this.sleepingCount--
   }
 }
 

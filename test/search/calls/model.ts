@@ -7,7 +7,7 @@ import { defaultTimeoutMs } from './plan.js'
  * A call must survive its peers being unresponsive for this long. This is slightly less than the five minutes that the
  * library waits.
  */
-const maxSilenceMs = 290_000
+const maxUnresponsiveMs = 290_000
 /** Deadlines are grouped into time buckets, so a call can time out up to one bucket late. */
 const deadlineToleranceMs = 300
 const expectedErrorCodes = new Set([
@@ -114,8 +114,8 @@ export class CallModel implements SubModel {
     )
     if (call.waits || (call.idempotent && !this.#truth.isMembershipStable)) return this.#check.excuse('callOrder')
     const lane = `${caller.number} ${key}`
-    const last = round.lastStarted.get(lane) ?? id
-    round.lastStarted.set(lane, id)
+    const last = round.lastStartedCallIds.get(lane) ?? id
+    round.lastStartedCallIds.set(lane, id)
     this.#check('callOrder', last <= id, () => `${worker.label} begins call ${id} of key ${key} after call ${last}`)
   }
 
@@ -138,7 +138,7 @@ export class CallModel implements SubModel {
   #mayBeLost({ at, caller, workers }: CallRecord): boolean {
     const truth = this.#truth
     const round = this.#round
-    if (!round.isNetworkHealthy || truth.delaySince(at) > maxSilenceMs) return true
+    if (!round.isNetworkHealthy || truth.maxDelaySince(at) > maxUnresponsiveMs) return true
     // A process that starts with a skewed clock may switch to a new incarnation while it is running.
     const hasChanged = (process: ProcessState): boolean =>
       !process.isRunning || process.startedAt > at || (truth.hasClockSkew && !truth.startedBeforeRound(process))
@@ -175,7 +175,7 @@ export class CallModel implements SubModel {
 
   #isOverdue({ at, kind, timeoutMs, abortMs = Infinity, pausesMs }: CallRecord): boolean {
     const limitMs = Math.min(abortMs, timeoutMs ?? (kind === 'stream' ? Infinity : defaultTimeoutMs))
-    return this.#truth.now > at + limitMs + pausesMs + deadlineToleranceMs + this.#truth.delaySince(at)
+    return this.#truth.now > at + limitMs + pausesMs + deadlineToleranceMs + this.#truth.maxDelaySince(at)
   }
 }
 
@@ -184,7 +184,7 @@ class RoundState {
   /** The worker for each routing key. */
   readonly workers = new Map<string, ProcessState>()
   /** The ID of the last call that started, by caller and routing key. */
-  readonly lastStarted = new Map<string, number>()
+  readonly lastStartedCallIds = new Map<string, number>()
   readonly accepted: CallRecord[] = []
   dropped = 0
   killedAt = -Infinity

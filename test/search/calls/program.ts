@@ -59,7 +59,7 @@ export class CallProgram {
    * Called when a `settle` step starts. Handlers stop blocking the event loop now, and stop sleeping after
    * `overloadDurationMs`.
    */
-  disarm(): void {
+  stopSlowHandlers(): void {
     const settleCount = this.#settleCount
     this.#handlers.mayBlock = false
     this.#host.after(overloadDurationMs, () => {
@@ -69,7 +69,7 @@ export class CallProgram {
 
   /** Returns a number that keeps changing as long as calls are in flight. */
   activityCount(): number {
-    if (this.#openCalls + this.#handlers.sleeping > 0) this.#activityCount++
+    if (this.#openCalls + this.#handlers.sleepingCount > 0) this.#activityCount++
     return this.#activityCount + this.#work.stats.served
   }
 
@@ -80,7 +80,7 @@ export class CallProgram {
     this.#settleCount++
     handlers.mayBlock = handlers.maySleep = true
     this.#reportDropped()
-    const held = { pending, waiting, inflight, heldBytes, calls: this.#openCalls, sources: handlers.openSources }
+    const held = { pending, waiting, inflight, heldBytes, calls: this.#openCalls, sources: handlers.openStreamCount }
     this.#host.report({ is: 'rested', held })
   }
 

@@ -41,7 +41,7 @@ class DedupeIdModel {
     for (const call of responded) {
       this.#checkOutcome(call)
       const before = responded.findLast((other) => other.to < call.from)
-      if (before !== undefined) this.#checkToken(before, call)
+      if (before !== undefined) this.#checkReturnedJobId(before, call)
     }
   }
 
@@ -88,7 +88,7 @@ class DedupeIdModel {
    * Checks that `enqueue` returned the previous job's token, unless a worker had already claimed that job or it had
    * ended.
    */
-  #checkToken(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
+  #checkReturnedJobId(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
     const [token, until] = [before.response?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
     // In these cases a job can be claimed without having started, because it is waiting for its process or for a
     // canceled handler to free its slot.
@@ -100,7 +100,7 @@ class DedupeIdModel {
         .callsOf('cancel')
         .some(({ from, to }) => from <= until && to >= before.from - this.#longestHandlerMs)
     if (token === call.response?.value || hadFault || this.#mayHaveEndedWithoutRun(until)) return
-    const hasStarted = this.#runs.some((run) => run.from <= until && this.#getJobToken(run.subject) === token)
+    const hasStarted = this.#runs.some((run) => run.from <= until && this.#getJobId(run.subject) === token)
     this.#check(
       'dedupe',
       hasStarted,
@@ -121,8 +121,8 @@ class DedupeIdModel {
   }
 
   #wasCancelled(job: unknown, at: number): boolean {
-    const token = this.#getJobToken(job)
-    return this.#wasCalled(['cancel'], at, (named) => token === undefined || this.#getJobToken(named) === token)
+    const token = this.#getJobId(job)
+    return this.#wasCalled(['cancel'], at, (named) => token === undefined || this.#getJobId(named) === token)
   }
 
   #wasCalled(ops: ('cancel' | 'retry')[], at: number, matches: (job: number) => boolean = () => true): boolean {
@@ -134,7 +134,7 @@ class DedupeIdModel {
       )
   }
 
-  #getJobToken(job: unknown): unknown {
+  #getJobId(job: unknown): unknown {
     return this.#calls.get(job)?.response?.value
   }
 }

@@ -3,7 +3,7 @@
  */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import { scheduleIds, type Command, type Fault, type JobStep, type Plan, type Step, type World } from './plan.js'
-import { varyStop } from '../shutdown.js'
+import { withStopVariation } from '../shutdown.js'
 
 const features = ['after', 'dedupe', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock', 'killer'] as const
 const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump', 'outage'] as const
@@ -178,7 +178,7 @@ class DurableStepGenerator {
   }
 
   #addStep(machine: number, step: Command | Fault): void {
-    this.#steps.push({ ...(step.op === 'stop' ? varyStop(step, this.#steps.length) : step), machine })
+    this.#steps.push({ ...(step.op === 'stop' ? withStopVariation(step, this.#steps.length) : step), machine })
   }
 
   #addWait(ms: number): void {

@@ -68,7 +68,7 @@ export class DurableHistory {
   readonly processes: ProcessLifetime[] = []
   readonly calls: CommandCall[] = []
   readonly handlers: Execution[] = []
-  readonly holds: Execution[] = []
+  readonly lockHolds: Execution[] = []
   readonly outcomes: ObservedOutcome[] = []
   readonly faults: FaultSpan[] = []
   /** Unexpected errors that the test programs received. */
@@ -102,7 +102,7 @@ export class DurableHistory {
     }
     for (const life of this.processes) add(life, life.machine, 'process', life.wasKilled ? 'killed' : 'stopped')
     for (const call of this.calls) add(call, call.by.machine, JSON.stringify(call.command), call.response ?? 'failed')
-    for (const work of [...this.handlers, ...this.holds]) {
+    for (const work of [...this.handlers, ...this.lockHolds]) {
       add(work, work.by.machine, `runs ${work.subject} (${work.count})`, work.end)
     }
     for (const fault of this.faults) add(fault, fault.machine, fault.op, 'over')

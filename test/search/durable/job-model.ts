@@ -8,7 +8,7 @@ const burstMs = 100
 /** A job is quarantined once this many workers have died while running it. */
 const maxWorkerLosses = 2
 /** The longest time that a running quarantined job can prevent the next quarantined job from starting. */
-const quarantineSlotMs = 60_000
+const maxQuarantineBlockMs = 60_000
 
 export class JobModel {
   readonly #world: World
@@ -157,7 +157,7 @@ export class JobModel {
     for (const [at, run] of quarantined.entries()) {
       const other = quarantined.slice(0, at).findLast(({ by }) => by === run.by)
       if (other === undefined) continue
-      const holds = other.to <= run.from || other.from + quarantineSlotMs <= run.from + 1
+      const holds = other.to <= run.from || other.from + maxQuarantineBlockMs <= run.from + 1
       this.#check('quarantine', holds, run.from, () => `job ${run.subject} began beside job ${other.subject}`)
     }
   }

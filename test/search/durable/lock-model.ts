@@ -6,7 +6,7 @@ import type { Check } from './rules.js'
 
 export function checkLocks({ leads }: World, history: DurableHistory, check: Check): void {
   const latest = new Map<Execution['subject'], Execution>()
-  for (const hold of history.holds) {
+  for (const hold of history.lockHolds) {
     const { subject: name, from, count: token } = hold
     const before = latest.get(name)
     latest.set(name, hold)

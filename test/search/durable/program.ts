@@ -146,7 +146,7 @@ export class DurableProgram {
   }
 
   async #holdLock(name: string, { token, signal }: LockHold, takesMs: number): Promise<void> {
-    await this.#simulateWork(this.#context.history.holds, name, token, signal, takesMs, true)
+    await this.#simulateWork(this.#context.history.lockHolds, name, token, signal, takesMs, true)
   }
 
   /** Waits for `ms`, and records the execution in `list`. If `heeds` is true, resolves early when the signal aborts. */
@@ -204,11 +204,11 @@ export class DurableProgram {
   recordExit(wasKilled: boolean): void {
     if (!this.#isAlive) return
     const { life } = this
-    const { handlers, holds } = this.#context.history
+    const { handlers, lockHolds } = this.#context.history
     life.to = this.#context.now()
     life.leavesAt = Math.min(life.leavesAt, life.to)
     life.wasKilled = wasKilled
-    for (const work of [...handlers, ...holds]) if (work.by === life) work.to = Math.min(work.to, life.to)
+    for (const work of [...handlers, ...lockHolds]) if (work.by === life) work.to = Math.min(work.to, life.to)
   }
 
   /**

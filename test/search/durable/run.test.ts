@@ -78,8 +78,8 @@ const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: Durab
   times: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[1]!), 1),
   missed: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[4]!), 1),
   overlap: (history) => (runsOf(history, 'tock')[0]!.to += 4_000),
-  lock: (history) => (history.holds[1]!.to += 10_000),
-  leader: (history) => history.holds.splice(1),
+  lock: (history) => (history.lockHolds[1]!.to += 10_000),
+  leader: (history) => history.lockHolds.splice(1),
 }
 
 t.test('the model detects overlapping quarantined jobs, and a job that fails because another crashed', async (t) => {

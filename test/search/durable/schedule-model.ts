@@ -8,7 +8,7 @@ import type { Check } from './rules.js'
 /** A scheduled time is treated as missed if no peer runs within this many milliseconds after it. */
 const missedAfterMs = 10_000
 /** The scheduler rounds to whole milliseconds. */
-const roundingMs = 2
+const roundingToleranceMs = 2
 /** The longest time that a peer takes to notice a schedule that another peer defined. */
 const pollIntervalMs = 5_000
 /** The longest time that a peer takes to read a schedule and enqueue its jobs, at the highest latency. */
@@ -53,7 +53,7 @@ function checkTimes(
     const hasJob = byTime.has(time)
     const message = (): string =>
       `${id} gave ${hasJob ? 'a' : 'no'} job for ${new Date(time).toISOString()}, with missed: ${missed}`
-    const isMissed = !wasAnyProcessUp(history, time, time + missedAfterMs + roundingMs)
+    const isMissed = !wasAnyProcessUp(history, time, time + missedAfterMs + roundingToleranceMs)
     if (isMissed && (missed !== 'all' || overlap === 'skip')) {
       // If a peer starts before the next scheduled time, `time` is the most recent missed time, so it may still get a
       // job.
@@ -65,7 +65,7 @@ function checkTimes(
     // A peer that starts too late for `time` treats it as missed, and may skip it before a running peer that is slowed
     // by a fault enqueues the job.
     const isInTime = !history.processes.some(
-      ({ from }) => from > time + missedAfterMs - roundingMs && from <= decidedAt,
+      ({ from }) => from > time + missedAfterMs - roundingToleranceMs && from <= decidedAt,
     )
     const isRequired = missed === 'all' || isInTime || (missed === 'last' && decidedAt < time + everyMs)
     if (isRequired) check(isMissed ? 'missed' : 'times', hasJob, time, message)

@@ -52,7 +52,7 @@ export class GuaranteeExceptions {
    * The time from which each key must have a single owner and lose no state. This is normally 0, but a run that has
    * faults and no queue only guarantees it after the cluster has recovered.
    */
-  get guaranteedFrom(): number {
+  get guaranteesApplyFrom(): number {
     return this.world.hasQueue || this.isGraceful ? 0 : this.history.healedAt
   }
 
@@ -61,7 +61,7 @@ export class GuaranteeExceptions {
    * have. Peers can take over from a running owner if its port refuses connections, because they assume that it has
    * died.
    */
-  replacedSince({ by }: Instance, at: number): number {
+  earliestTakeoverAt({ by }: Instance, at: number): number {
     const { leaseMS, waitForLease } = this.world
     const [refuseFault] = waitForLease ? [] : this.history.faultsBetween(['refuse'], at - leaseMS, at, by.machine)
     return refuseFault === undefined ? at : Math.max(refuseFault.from, at - leaseMS)
@@ -70,8 +70,8 @@ export class GuaranteeExceptions {
   /**
    * Returns how stale a read from this instance at time `at` may be, as the earliest time whose state it may return.
    */
-  staleSince(instance: Instance, at: number): number {
-    return Math.min(at, Math.max(this.replacedSince(instance, at), this.successorOpenedAt(instance)))
+  oldestReadableTime(instance: Instance, at: number): number {
+    return Math.min(at, Math.max(this.earliestTakeoverAt(instance, at), this.successorOpenedAt(instance)))
   }
 
   /** Returns when a later owner opened the entity, or Infinity if none did. */
@@ -84,7 +84,7 @@ export class GuaranteeExceptions {
   mayNotKnowItWasReplaced(instance: Instance, at: number): boolean {
     const { history, world } = this
     const { machine } = instance.by
-    if (this.replacedSince(instance, at) < at) return this.#markUsed('two:refuse')
+    if (this.earliestTakeoverAt(instance, at) < at) return this.#markUsed('two:refuse')
     // Even a short stall can cost a process its lease if other faults have made earlier renewals fail.
     const isShaky = history.faultsBetween(leaseFaults, at - world.leaseMS, at, machine).length > 1
     const stalls = history.faultsBetween(['stall'], at - 1, at, machine)
@@ -96,10 +96,10 @@ export class GuaranteeExceptions {
    * a known issue, such an owner still sends events that don't require a write, so a listener may receive one before it
    * is told that it missed events.
    */
-  isEventOfReplacedOwner(call: EntityCall | undefined): boolean {
+  isEventFromStaleOwner(call: EntityCall | undefined): boolean {
     const run = call?.runs[0]
     if (call === undefined || run === undefined || valueAfter(call) !== run.saw) return false
-    return this.world.hasQueue && this.staleSince(run.instance, run.to) < run.to && this.#markUsed('gap:refuse')
+    return this.world.hasQueue && this.oldestReadableTime(run.instance, run.to) < run.to && this.#markUsed('gap:refuse')
   }
 
   /** Whether the host may have stopped waiting for a method or hook by time `at`, even though it is still running. */

@@ -1,23 +1,23 @@
 import { recoveryTimeMs } from './plan.js'
 import type { GuaranteeExceptions } from './allowances.js'
 import { type EntityCall, valueAfter, type MethodRun } from './history.js'
-import { findDeadEnd, type Operation } from './linearizable.js'
+import { findLinearizationFailure, type Operation } from './linearizable.js'
 import type { Check } from './rules.js'
 
 const expectedCodes = /^ERR_(TIMEOUT|ABORTED|BUSY|STOPPED|PEER_LOST|QUEUE|HANDLER|NO_WORKER)$/
 
 /** Checks the outcome of every call, and that each key's calls are linearizable. */
 export function checkCalls(allowances: GuaranteeExceptions, check: Check): void {
-  const { world, history, guaranteedFrom } = allowances
+  const { world, history, guaranteesApplyFrom } = allowances
   for (const call of history.calls) checkOutcome(allowances, call, check)
   for (let key = 0; key < world.keys; key++) {
-    const calls = history.calls.filter(({ step, from }) => step.key === key && from >= guaranteedFrom)
+    const calls = history.calls.filter(({ step, from }) => step.key === key && from >= guaranteesApplyFrom)
     const strict = calls.flatMap((call) => toOperation(allowances, call) ?? [])
     // The state that survived the faults is unknown, so assume that it is whatever the first call found.
-    if (guaranteedFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
-    let end = findDeadEnd(strict)
+    if (guaranteesApplyFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
+    let end = findLinearizationFailure(strict)
     if (end !== undefined) {
-      end = findDeadEnd(strict.map((operation) => allowStaleRead(allowances, operation)))
+      end = findLinearizationFailure(strict.map((operation) => allowStaleRead(allowances, operation)))
       allowances.usedExceptions.add('stale:refuse')
     }
     check('linearizable', end === undefined, end?.operation.to ?? 0, () => {
@@ -40,7 +40,7 @@ function checkOutcome(allowances: GuaranteeExceptions, call: EntityCall, check: 
   const [run] = runs
   if (response !== undefined && run !== undefined && allowances.world.hasQueue) {
     const isOwner = run.to < allowances.successorOpenedAt(run.instance)
-    check('lease', isOwner || allowances.replacedSince(run.instance, run.to) < run.to, run.to, describe)
+    check('lease', isOwner || allowances.earliestTakeoverAt(run.instance, run.to) < run.to, run.to, describe)
   }
   if (from >= history.healedAt) check('healed', response !== undefined, from, describe)
   if (step.surge !== undefined) {
@@ -101,5 +101,5 @@ function toOperation(allowances: GuaranteeExceptions, call: EntityCall): Operati
 function allowStaleRead(allowances: GuaranteeExceptions, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]
   if (run === undefined || operation.found !== operation.left) return operation
-  return { ...operation, from: Math.min(operation.from, allowances.staleSince(run.instance, run.to)) }
+  return { ...operation, from: Math.min(operation.from, allowances.oldestReadableTime(run.instance, run.to)) }
 }

@@ -15,7 +15,7 @@ export function checkEvents(allowances: GuaranteeExceptions, check: Check): void
 }
 
 function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, name: string, check: Check): void {
-  const { history, guaranteedFrom } = allowances
+  const { history, guaranteesApplyFrom } = allowances
   const known = new Set<number>()
   let last: EntityCall | undefined
   /**
@@ -34,10 +34,10 @@ function checkOrder(allowances: GuaranteeExceptions, { key, heard }: Listener, n
     const hasFailed = call?.step.method === 'throw' || call?.error?.code === 'ERR_HANDLER'
     check('events', saw !== undefined && call?.step.key === key && !hasFailed && !known.has(id), at, describe)
     let isExcused = false
-    if (before !== undefined && call !== undefined && before.from >= guaranteedFrom) {
+    if (before !== undefined && call !== undefined && before.from >= guaranteesApplyFrom) {
       check('events', !isKnownToFollow(history, before, call), at, describe)
       if (expected !== undefined) {
-        isExcused = saw !== expected && allowances.isEventOfReplacedOwner(call)
+        isExcused = saw !== expected && allowances.isEventFromStaleOwner(call)
         check('gap', saw === expected || isExcused, at, describe)
       }
     }
@@ -63,7 +63,7 @@ function isKnownToFollow({ calls }: EntityHistory, later: EntityCall, earlier: E
  * it receives any later one.
  */
 function checkGaps(allowances: GuaranteeExceptions, listener: Listener, name: string, check: Check): void {
-  const { history, guaranteedFrom } = allowances
+  const { history, guaranteesApplyFrom } = allowances
   const { key, readyAt, heard } = listener
   const known = new Set(heard.map(({ id }) => id))
   for (const call of history.calls) {
@@ -71,7 +71,7 @@ function checkGaps(allowances: GuaranteeExceptions, listener: Listener, name: st
     if (
       step.key !== key ||
       response === undefined ||
-      from < Math.max(readyAt, guaranteedFrom) ||
+      from < Math.max(readyAt, guaranteesApplyFrom) ||
       valueAfter(call) === response.last
     )
       continue
@@ -81,7 +81,7 @@ function checkGaps(allowances: GuaranteeExceptions, listener: Listener, name: st
     const later = heard.find((each) => {
       const laterCall = each.id === 'missed' ? undefined : history.calls[each.id - 1]
       if (laterCall === undefined || laterCall.from <= to) return false
-      return reportedAt < each.at || !allowances.isEventOfReplacedOwner(laterCall)
+      return reportedAt < each.at || !allowances.isEventFromStaleOwner(laterCall)
     })
     if (later === undefined && listener.to < Infinity) continue
     check('gap', reportedAt < (later?.at ?? Infinity), to, () => `${name} hears neither ${id} nor of a gap`)

@@ -10,7 +10,7 @@ import {
   type Step,
   type World,
 } from './plan.js'
-import { varyStop } from '../shutdown.js'
+import { withStopVariation } from '../shutdown.js'
 
 const features = ['delete', 'throw', 'keep', 'slow', 'abort'] as const
 const faults = ['crash', 'stop', 'outage', 'stall', 'cut', 'refuse', 'away', 'fail', 'slow', 'late', 'jump'] as const
@@ -274,7 +274,7 @@ class EntityStepGenerator {
 
   #addStep(machine: number, step: Command | Fault): void {
     this.#steps.push({
-      ...(step.op === 'stop' ? varyStop(step, this.#steps.length, step !== gracefulStop) : step),
+      ...(step.op === 'stop' ? withStopVariation(step, this.#steps.length, step !== gracefulStop) : step),
       machine,
     })
   }

@@ -7,11 +7,11 @@ const maxRebalanceMs = 60_000
 
 /** Checks where and when each key's instances were open, and which methods and hooks ran in them. */
 export function checkInstances(allowances: GuaranteeExceptions, check: Check): void {
-  const { world, history, guaranteedFrom } = allowances
+  const { world, history, guaranteesApplyFrom } = allowances
   for (let key = 0; key < world.keys; key++) {
     const instances = history.instances.filter((each) => each.key === key)
     instances.forEach((instance, at) => {
-      if (instance.to > guaranteedFrom) checkOwnerChange(allowances, instances.slice(0, at), instance, check)
+      if (instance.to > guaranteesApplyFrom) checkOwnerChange(allowances, instances.slice(0, at), instance, check)
     })
     const runs = history.runs.filter(({ instance }) => instance.key === key)
     checkRuns(allowances, runs, check)
@@ -29,18 +29,18 @@ function checkOwnerChange(
   next: Instance,
   check: Check,
 ): void {
-  const { world, history, guaranteedFrom } = allowances
-  const at = Math.max(next.from, guaranteedFrom)
+  const { world, history, guaranteesApplyFrom } = allowances
+  const at = Math.max(next.from, guaranteesApplyFrom)
   const text = (old: Instance) => (): string =>
     `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
   // An owner that has already been replaced may open its instance after the new owner did.
-  const isReplaced = allowances.replacedSince(next, at) < at
+  const isReplaced = allowances.earliestTakeoverAt(next, at) < at
   for (const old of earlier) {
     if (old.to > at)
       check('single', old.by !== next.by && (allowances.mayNotKnowItWasReplaced(old, at) || isReplaced), at, text(old))
   }
   const old = earlier.at(-1)
-  if (old === undefined || old.from < guaranteedFrom) return
+  if (old === undefined || old.from < guaranteesApplyFrom) return
   check('single', true, at, text(old))
   const hasMoved = old.by !== next.by
   if (world.hasQueue)
@@ -84,7 +84,7 @@ function mayOverlap(allowances: GuaranteeExceptions, earlier: MethodRun, later: 
     return earlier.instance !== later.instance || later.what === 'close'
   }
   if (earlier.instance === later.instance) return false
-  if (earlier.instance.by !== later.instance.by && at < allowances.guaranteedFrom) return true
+  if (earlier.instance.by !== later.instance.by && at < allowances.guaranteesApplyFrom) return true
   return (
     allowances.mayNotKnowItWasReplaced(earlier.instance, at) || allowances.mayNotKnowItWasReplaced(later.instance, at)
   )

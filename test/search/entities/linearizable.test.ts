@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { findDeadEnd, type Operation } from './linearizable.js'
+import { findLinearizationFailure, type Operation } from './linearizable.js'
 import { assertProperty } from '../../fixtures/holds.js'
 
 /** Checks linearizability by brute force: tries every order, with each operation taking effect as early as possible. */
@@ -29,7 +29,7 @@ t.test('the linearizability checker agrees with a brute-force search', async (t)
       })
       const isLinearizable = hasOrder(operations)
       if (operations.length > 3) verdicts[`${isLinearizable}`]++
-      return isLinearizable === (findDeadEnd(operations) === undefined)
+      return isLinearizable === (findLinearizationFailure(operations) === undefined)
     }),
     5_000,
   )
@@ -39,6 +39,6 @@ t.test('the linearizability checker agrees with a brute-force search', async (t)
 t.test('reports a stale read along with the value that it should have seen', async (t) => {
   const write = { id: 1, from: 0, to: 10, found: 0, left: 1 }
   const read = { id: 2, from: 11, to: 12, found: 0, left: 0 }
-  t.strictSame(findDeadEnd([write, read]), { value: 1, operation: read })
-  t.equal(findDeadEnd([write, { ...read, from: 9 }]), undefined)
+  t.strictSame(findLinearizationFailure([write, read]), { value: 1, operation: read })
+  t.equal(findLinearizationFailure([write, { ...read, from: 9 }]), undefined)
 })

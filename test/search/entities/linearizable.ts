@@ -22,7 +22,7 @@ export interface Operation {
  * Describes why a history isn't linearizable. It has the register's value at the end of the longest valid ordering, and
  * the earliest-ending operation that couldn't be added to that ordering.
  */
-export interface DeadEnd {
+export interface LinearizationFailure {
   readonly value: number
   readonly operation: Operation
 }
@@ -41,10 +41,10 @@ interface PartialOrdering {
  * Returns undefined if the operations are linearizable, or otherwise where the search got stuck. The register starts at
  * 0.
  */
-export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefined {
+export function findLinearizationFailure(operations: readonly Operation[]): LinearizationFailure | undefined {
   const visited = new Set<string>()
   const open: PartialOrdering[] = [{ value: 0, now: 0, rest: operations.toSorted((a, b) => a.to - b.to || 0) }]
-  let furthest: DeadEnd | undefined
+  let furthest: LinearizationFailure | undefined
   for (let prefix = open.pop(); prefix !== undefined; prefix = open.pop()) {
     const { value, now, rest } = applyReads(prefix)
     const [first] = rest

@@ -13,7 +13,7 @@ import type { Plan, Step, TimedFault } from './plan.js'
 import { EntityProgram, type EntityContext } from './program.js'
 
 /** After the last fault and the last call, the cluster has this long to recover. */
-const recoveryMs = 15_000
+const recoveryTimeoutMs = 15_000
 
 /** Runs a plan, removes all faults, waits for recovery, and then calls every key from every process. */
 export async function executePlan(plan: Plan): Promise<EntityHistory> {
@@ -62,7 +62,7 @@ class EntityOperator {
     await activeFaults.wait(Math.max(0, ...history.faults.map(({ to }) => to - now())))
     await this.#waitUntil(() => this.#programs.every(({ isIdle }) => isIdle))
     for (const machine of this.#programs.keys()) await this.#performStep({ op: 'start', machine })
-    await activeFaults.wait(recoveryMs)
+    await activeFaults.wait(recoveryTimeoutMs)
     history.healedAt = now()
     for (const program of this.#programs) {
       for (const method of ['read', 'write'] as const) {

@@ -1,5 +1,5 @@
 import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
-import { agreementMs } from '../plan.js'
+import { convergenceTimeoutMs } from '../plan.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
@@ -86,7 +86,7 @@ export class CatchUpModel implements SubModel {
     const gaps = this.#findGaps()
     this.#views.clear()
     const { at, neededMs } = (this.#start ??= { at: truth.now, neededMs: this.#idealTransferMs(gaps) })
-    const allowedMs = transferTimeFactor * neededMs + agreementMs * truth.slowness
+    const allowedMs = transferTimeFactor * neededMs + convergenceTimeoutMs * truth.slowness
     if (gaps.some(({ bytes }) => bytes > 0) && truth.now - at < allowedMs) return
     this.#start = undefined
     if (!this.#isGuaranteed(at)) return this.#check.excuse('catchUp')
@@ -135,7 +135,7 @@ export class CatchUpModel implements SubModel {
         const lacks = ({ space, key, id, bytes }: FactOf<'set'>): boolean =>
           reader.features.includes(space) &&
           (space === 'maps' ? view.maps : view.keys.get(writer.name))?.get(key) !== id &&
-          !reader.mayOmit(writer, key, bytes)
+          !reader.maySkipEntry(writer, key, bytes)
         return {
           writer,
           reader,
@@ -149,7 +149,7 @@ export class CatchUpModel implements SubModel {
   #outstandingEvents(writer: ProcessState, reader: ProcessState): FactOf<'said'>[] {
     const { ids, missed } = this.#receivedBy(reader)
     return (this.#published.get(writer) ?? [])
-      .filter(({ id, bytes }) => !ids.has(id) && !reader.mayOmit(writer, '', bytes))
+      .filter(({ id, bytes }) => !ids.has(id) && !reader.maySkipEntry(writer, '', bytes))
       .slice(missed.get(writer.name) ?? 0)
   }
 

@@ -62,10 +62,10 @@ export class CounterModel implements SubModel {
 
   onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     const { holders } = this.#truth
-    if (holders.hadNoHolder && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
+    if (holders.mayHaveLostSharedData && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
     for (const [process, { sum, held, ever, ids }] of this.#shares) {
       if (holders.mustRetainEntriesOf(process) || this.#haveRunningHolders(ids)) Object.assign(held, exactly(sum))
-      else if (holders.hadNoHolder) widen(held, ever)
+      else if (holders.mayHaveLostSharedData) widen(held, ever)
     }
     const views = [...allViews].filter(([{ features }]) => features.includes('counters'))
     for (const [process, view] of views) {

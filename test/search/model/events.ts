@@ -4,7 +4,7 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** An event with at least this lifetime must reach all peers that aren't affected by a fault. */
-const reliableLifetimeMs = 10_000
+const minReliableLifetimeMs = 10_000
 /** How many bytes each event counts toward `maxEventBytes`, in addition to its data. */
 const eventOverheadBytes = 110
 
@@ -65,9 +65,10 @@ export class EventModel implements SubModel {
     if (said.at < truth.settledAt && !truth.startedBeforeRound(receiver)) {
       // A peer that only gets the sender's log after joining treats it like a log from across a partition, so it may
       // receive events that have `newcomers: false`.
-      const isInsider = receiver.joinedAt === Infinity || truth.holders.isInsider(receiver)
-      const isDue = truth.isFaultFree || (isInsider && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
-      const rule = this.#hasMetDuringOtherJoin(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
+      const isFullySynced = receiver.joinedAt === Infinity || truth.holders.isFullySynced(receiver)
+      const isDue =
+        truth.isFaultFree || (isFullySynced && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
+      const rule = this.#mayKnowViaJoiningPeer(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
       if (isDue) this.#check(rule, said.newcomers, () => `${seen}, which is not for newcomers`)
       else if (!said.newcomers) this.#check.excuse(rule)
     }
@@ -76,11 +77,13 @@ export class EventModel implements SubModel {
   }
 
   /** Whether a receiver may have discovered a sender through a peer that was still joining. */
-  #hasMetDuringOtherJoin(receiver: ProcessState, sender: string): boolean {
+  #mayKnowViaJoiningPeer(receiver: ProcessState, sender: string): boolean {
     const metAt = receiver.discoveredAt.get(sender) ?? -Infinity
     return this.#truth.processes.some(
       (other) =>
-        other !== receiver && other.startedAt < metAt && Math.min(other.joinedAt, other.goneAt) > receiver.startedAt,
+        other !== receiver &&
+        other.startedAt < metAt &&
+        Math.min(other.joinedAt, other.portClosedAt) > receiver.startedAt,
     )
   }
 
@@ -111,11 +114,11 @@ export class EventModel implements SubModel {
   #mustArrive(said: PublishedEvent, receiver: ProcessState): boolean {
     const truth = this.#truth
     const { sender, at } = said
-    const isHeir = sender.hasHandedOff || truth.holders.heirsOf(sender).includes(receiver)
-    if (sender === receiver || sender.startedAt > at || !(sender.isRunning || isHeir)) return false
-    if (receiver.omissions.own.size > 0 && receiver.mayOmit(sender, '', said.bytes)) return false
+    const isHandoffRecipient = sender.hasHandedOff || truth.holders.getHandoffRecipients(sender).includes(receiver)
+    if (sender === receiver || sender.startedAt > at || !(sender.isRunning || isHandoffRecipient)) return false
+    if (receiver.omissions.own.size > 0 && receiver.maySkipEntry(sender, '', said.bytes)) return false
     const areMembers = truth.startedBeforeRound(sender) && truth.startedBeforeRound(receiver) && at >= truth.settledAt
-    const lasts = said.expiresAt - at >= reliableLifetimeMs * truth.slowness
+    const lasts = said.expiresAt - at >= minReliableLifetimeMs * truth.slowness
     // Missed events can only be reported while the sender's log still exists.
     const isWellBelowLimit = (this.#eventBytesBySender.get(sender) ?? 0) < this.#lowestEventLimit() / 2
     const isInReach =

@@ -12,7 +12,7 @@ const deletionBytes = 500
 /**
  * The additional bytes that a signed entry stores as proof: a header with an Ed25519 signature, and up to eight hashes.
  */
-const proofBytes = 250
+const signatureOverheadBytes = 250
 /**
  * The space to allow for a shared entry's header. A key or value may be rejected if it comes this close to the size
  * limit.
@@ -41,7 +41,7 @@ export class LimitsAndErrorsModel implements SubModel {
   /**
    * The stopped peers whose machines have gone down. `#failedPeers` has the peers that another peer reported as failed.
    */
-  readonly #silencedPeers = new Set<string>()
+  readonly #peersOnDownHosts = new Set<string>()
   readonly #failedPeers = new Set<string>()
   readonly #usage = new Map<ProcessState, ProcessUsage>()
 
@@ -68,7 +68,7 @@ export class LimitsAndErrorsModel implements SubModel {
     }
     // Releases 1.0.0 and 1.1.0 count shared entries toward their writer's limit.
     const isMixed = this.#truth.processes.some(({ isEarlyRelease }) => isEarlyRelease)
-    const overhead = entryOverheadBytes + (this.#truth.world.signed === true ? proofBytes : 0)
+    const overhead = entryOverheadBytes + (this.#truth.world.signed === true ? signatureOverheadBytes : 0)
     switch (fact.is) {
       case 'set':
         if (fact.space === 'maps') this.#sharedBytes += entryOverheadBytes + fact.key.length + fact.bytes
@@ -95,7 +95,7 @@ export class LimitsAndErrorsModel implements SubModel {
         usage.isAwaitingDrain = fact.is === 'held'
         return
       case 'silenced':
-        return void this.#silencedPeers.add(process.name)
+        return void this.#peersOnDownHosts.add(process.name)
       case 'peer:stop':
         return void (fact.reason === 'failed' && this.#failedPeers.add(fact.peer))
       case 'threw':
@@ -107,7 +107,7 @@ export class LimitsAndErrorsModel implements SubModel {
         if (this.#isExpectedRejection(fact.reason, process)) return this.#check.excuse('rejection')
         return this.#check(
           'rejection',
-          fact.reason.includes('leaves out') && this.#hasOtherLimits(process),
+          fact.reason.includes('leaves out') && this.#hasDifferentLimits(process),
           () => `${process.label} rejected: ${fact.reason}`,
         )
       case 'unconfirmed':
@@ -136,9 +136,9 @@ export class LimitsAndErrorsModel implements SubModel {
   #mayLackReceipts(process: ProcessState): boolean {
     const { isFaultFree, reach, processes } = this.#truth
     if (isFaultFree) return false
-    if ([...this.#silencedPeers].some((name) => this.#failedPeers.has(name))) return true
-    const hasEndedUnseen = ({ end, isConfirmed }: ProcessState): boolean => end === 'vanish' || !isConfirmed
-    return process.isPastRelease || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
+    if ([...this.#peersOnDownHosts].some((name) => this.#failedPeers.has(name))) return true
+    const hasEndedUnseen = ({ end, wasStopConfirmed }: ProcessState): boolean => end === 'vanish' || !wasStopConfirmed
+    return process.isPastRelease || !reach.isFaultFreeSince(process.endedAt) || processes.some(hasEndedUnseen)
   }
 
   /**
@@ -154,7 +154,7 @@ export class LimitsAndErrorsModel implements SubModel {
     return roundTrips * 2 * latencyMs[1] > (stopTimeoutMs * slowness) / 3
   }
 
-  #hasOtherLimits({ limits }: ProcessState): boolean {
+  #hasDifferentLimits({ limits }: ProcessState): boolean {
     const sizes = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
     return this.#truth.processes.some((other) => sizes.some((size) => other.limits[size] !== limits[size]))
   }

@@ -9,7 +9,7 @@ interface HoldersContext {
   readonly isFaultFree: boolean
   readonly hasExactTiming: boolean
   /** Whether a peer sends datagrams to an unresponsive seed at least once per second. */
-  readonly findsSilentSeeds: boolean
+  readonly probesUnresponsiveSeeds: boolean
   readonly processes: readonly ProcessState[]
   running(): ProcessState[]
 }
@@ -26,36 +26,36 @@ interface HoldersContext {
  */
 export class DataHolders {
   /** Whether there was a moment in this round when no process was guaranteed to have the shared data. */
-  hadNoHolder = false
+  mayHaveLostSharedData = false
   readonly #context: HoldersContext
   /**
    * The processes that are required to have all the settled data (insiders), each with the time from which that
    * applies.
    */
-  readonly #insiders = new Map<ProcessState, number>()
+  readonly #syncedProcesses = new Map<ProcessState, number>()
   /**
    * The processes that joined without being guaranteed all the data (outsiders), each with the time that it exited, or
    * Infinity if it hasn't.
    */
-  readonly #outsiders = new Map<ProcessState, number>()
-  readonly #holders = new Set<ProcessState>()
+  readonly #unsyncedProcesses = new Map<ProcessState, number>()
+  readonly #processesWithSharedData = new Set<ProcessState>()
   /**
    * Maps each process that stopped in this round to the processes that it was required to hand off its writes and
    * shared data to.
    */
-  readonly #heirs = new Map<ProcessState, readonly ProcessState[]>()
+  readonly #handoffRecipients = new Map<ProcessState, readonly ProcessState[]>()
 
   constructor(run: HoldersContext) {
     this.#context = run
   }
 
-  isInsider(process: ProcessState): boolean {
-    return this.#insiders.has(process)
+  isFullySynced(process: ProcessState): boolean {
+    return this.#syncedProcesses.has(process)
   }
 
   /** Whether a process that may be missing data (an outsider) has been running at any time since `process` started. */
-  mayHaveMetOutsider(process: ProcessState): boolean {
-    return [...this.#outsiders].some(([other, until]) => other !== process && until >= process.startedAt)
+  mayHaveMetUnsyncedPeer(process: ProcessState): boolean {
+    return [...this.#unsyncedProcesses].some(([other, until]) => other !== process && until >= process.startedAt)
   }
 
   /**
@@ -67,7 +67,7 @@ export class DataHolders {
     if (run.isFaultFree) return true
     if (process.isPastRelease || run.processes.some(({ isEarlyRelease }) => isEarlyRelease) || !isComplete) return false
     return (
-      (isFounder === false && !this.mayHaveMetOutsider(process)) || this.findReachableInsider(process) !== undefined
+      (isFounder === false && !this.mayHaveMetUnsyncedPeer(process)) || this.findReachableDonor(process) !== undefined
     )
   }
 
@@ -75,16 +75,18 @@ export class DataHolders {
    * Finds a running process that has all the data, and that `process` should have synced from. It must have been
    * reachable since `process` started, and must either be one of its seeds or have `process` as a seed.
    */
-  findReachableInsider(process: ProcessState): ProcessState | undefined {
-    const { reach, processes, hasExactTiming, findsSilentSeeds } = this.#context
+  findReachableDonor(process: ProcessState): ProcessState | undefined {
+    const { reach, processes, hasExactTiming, probesUnresponsiveSeeds } = this.#context
     const { startedAt } = process
     const isSeed = (other: ProcessState): boolean =>
       process.seeds.includes(other) && (!process.usesDNSSeed || reach.lookupsFailUntil < startedAt)
     // A joining peer only waits for other peers to connect to it if none of its seeds responds.
-    const waits = !processes.some((other) => process.hasSeed(other) && other.goneAt >= startedAt)
+    const waits = !processes.some((other) => process.hasSeed(other) && other.portClosedAt >= startedAt)
     const dials = (other: ProcessState): boolean =>
-      !other.usesDNSSeed && other.hasSeed(process) && (!process.wasSilent || (findsSilentSeeds && !other.isPastRelease))
-    const found = [...this.#insiders].find(
+      !other.usesDNSSeed &&
+      other.hasSeed(process) &&
+      (!process.wasHostDown || (probesUnresponsiveSeeds && !other.isPastRelease))
+    const found = [...this.#syncedProcesses].find(
       ([other, since]) =>
         other.isRunning &&
         since <= startedAt &&
@@ -94,8 +96,8 @@ export class DataHolders {
     return found?.[0]
   }
 
-  heirsOf(process: ProcessState): readonly ProcessState[] {
-    return this.#heirs.get(process) ?? []
+  getHandoffRecipients(process: ProcessState): readonly ProcessState[] {
+    return this.#handoffRecipients.get(process) ?? []
   }
 
   /**
@@ -104,57 +106,70 @@ export class DataHolders {
    */
   mustRetainEntriesOf(process: ProcessState): boolean {
     return (
-      process.isRunning || process.hasHandedOff || this.heirsOf(process).some((heir) => this.mustRetainEntriesOf(heir))
+      process.isRunning ||
+      process.hasHandedOff ||
+      this.getHandoffRecipients(process).some((recipient) => this.mustRetainEntriesOf(recipient))
     )
   }
 
   onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'started') {
-      this.#heirs.delete(process)
+      this.#handoffRecipients.delete(process)
       // On 1.2.0, a peer without seeds considers itself fully synced as soon as it starts.
-      if (process.isPastRelease && process.seedAddresses.length === 0) this.#outsiders.set(process, Infinity)
+      if (process.isPastRelease && process.seedAddresses.length === 0) this.#unsyncedProcesses.set(process, Infinity)
     } else if (fact.is === 'joined') {
-      if (this.mustHaveData(process, fact)) this.#addInsider(process)
-      else this.#outsiders.set(process, Infinity)
+      if (this.mustHaveData(process, fact)) this.#markFullySynced(process)
+      else this.#unsyncedProcesses.set(process, Infinity)
     } else if (fact.is === 'stopped') {
-      const heirs = this.#findHeirs(process)
-      this.#heirs.set(process, heirs)
-      if (this.#holders.has(process)) for (const heir of heirs) this.#holders.add(heir)
+      const recipients = this.#findHandoffRecipients(process)
+      this.#handoffRecipients.set(process, recipients)
+      if (this.#processesWithSharedData.has(process))
+        for (const recipient of recipients) this.#processesWithSharedData.add(recipient)
     }
     if (fact.is !== 'stopped' && fact.is !== 'killed') return
-    this.#insiders.delete(process)
-    this.#holders.delete(process)
-    if (this.#outsiders.has(process)) this.#outsiders.set(process, fact.at)
-    this.hadNoHolder ||= this.#holders.size === 0
+    this.#syncedProcesses.delete(process)
+    this.#processesWithSharedData.delete(process)
+    if (this.#unsyncedProcesses.has(process)) this.#unsyncedProcesses.set(process, fact.at)
+    this.mayHaveLostSharedData ||= this.#processesWithSharedData.size === 0
   }
 
   /**
    * Returns the processes that a stopping peer hands off to: the live peers that it knows or, if there are none, its
    * seeds.
    */
-  #findHeirs(leaver: ProcessState): ProcessState[] {
+  #findHandoffRecipients(leaver: ProcessState): ProcessState[] {
     const run = this.#context
-    if (!leaver.isConfirmed || run.processes.some(({ isEarlyRelease }) => isEarlyRelease)) return []
+    if (!leaver.wasStopConfirmed || run.processes.some(({ isEarlyRelease }) => isEarlyRelease)) return []
     const hasRun = leaver.endedAt > leaver.startedAt
     const triesSeeds =
-      run.hasExactTiming && hasRun && leaver.lastLive.length === 0 && !leaver.isPastRelease && !leaver.usesDNSSeed
+      run.hasExactTiming &&
+      hasRun &&
+      leaver.livePeersAtStop.length === 0 &&
+      !leaver.isPastRelease &&
+      !leaver.usesDNSSeed
     const isHeir = (other: ProcessState): boolean =>
       triesSeeds
-        ? leaver.hasSeed(other) && !other.wasSilent && run.reach.wereConnected(leaver, other, leaver.endedAt)
+        ? leaver.hasSeed(other) && !other.wasHostDown && run.reach.wereConnected(leaver, other, leaver.endedAt)
         : leaver.consideredAliveAtStop(other) &&
           run.reach.wasUnaffected(other, leaver.endedAt) &&
           run.reach.wereConnected(leaver, other, leaver.endedAt)
     return run.running().filter((other) => other.startedAt < leaver.endedAt && isHeir(other))
   }
 
-  #addInsider(process: ProcessState): void {
-    this.#insiders.set(process, this.#context.now)
-    if (!process.isFirstRelease) this.#holders.add(process)
+  #markFullySynced(process: ProcessState): void {
+    this.#syncedProcesses.set(process, this.#context.now)
+    if (!process.isFirstRelease) this.#processesWithSharedData.add(process)
   }
 
   onSettled(): void {
-    for (const each of [this.#insiders, this.#outsiders, this.#holders, this.#heirs]) each.clear()
-    for (const process of this.#context.running()) this.#addInsider(process)
-    this.hadNoHolder = this.#holders.size === 0
+    for (const each of [
+      this.#syncedProcesses,
+      this.#unsyncedProcesses,
+      this.#processesWithSharedData,
+      this.#handoffRecipients,
+    ])
+      each.clear()
+    for (const process of this.#context.running()) this.#markFullySynced(process)
+    this.mayHaveLostSharedData = this.#processesWithSharedData.size === 0
   }
 }

@@ -15,12 +15,12 @@ const seedTimeoutMs = 5_000
 /** How much longer a founder waits for peers to connect to it if its seed is a hostname. */
 const dnsGraceMs = 3_800
 /** Time limit for `stop()` on the last remaining peer. */
-const maxLoneStopMs = 1_100
+const maxLastPeerStopMs = 1_100
 /**
  * How long a peer remembers that its seeds rejected it. During this time it can't finish joining, and peers that join
  * through it wait instead of founding a cluster.
  */
-const rejectionMs = 30_000
+const rejectionMemoryMs = 30_000
 
 interface Write {
   readonly bytes: number
@@ -62,7 +62,7 @@ export class JoinModel implements SubModel {
     else if (fact.is === 'turned away') this.#rejectedAt.set(process, fact.at)
     else if (fact.is === 'stopped' && !process.isPastRelease) this.#checkStop(process)
     else if (fact.is === 'joined') {
-      this.#checkTime(process)
+      this.#checkJoinTime(process)
       if (!process.isPastRelease) this.#checkResult(process, fact)
     }
   }
@@ -79,11 +79,11 @@ export class JoinModel implements SubModel {
     this.#latestWrites.set(id, write)
   }
 
-  #checkTime(process: ProcessState): void {
+  #checkJoinTime(process: ProcessState): void {
     const truth = this.#truth
     if (!truth.hasExactTiming || (process.isPastRelease && !truth.isFaultFree)) return this.#check.excuse('joinTime')
     const ms = truth.now - process.startedAt
-    const delayMs = truth.delaySince(process.startedAt) + this.#transferMs(process)
+    const delayMs = truth.maxDelaySince(process.startedAt) + this.#extraTransferMs(process)
     const limit = (truth.isFaultFree ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
     this.#check('joinTime', ms <= limit, () => `${process.label} took ${ms} ms`)
   }
@@ -93,7 +93,7 @@ export class JoinModel implements SubModel {
    * kernel's buffers. A link then delivers one bufferful per one-way latency, which limits how fast a process can copy
    * the data that was current during its join.
    */
-  #transferMs({ startedAt }: ProcessState): number {
+  #extraTransferMs({ startedAt }: ProcessState): number {
     const { thresholds, latencyMs } = this.#truth.world
     const bytes = this.#writes.reduce((sum, write) => sum + (write.until > startedAt ? write.bytes : 0), 0)
     return (bytes / kernelBufferBytes(thresholds.highWaterMarkBytes ?? Infinity)) * latencyMs[1]
@@ -107,7 +107,7 @@ export class JoinModel implements SubModel {
     const truth = this.#truth
     // After its rejection expires, a peer still has to query the members, found the cluster and respond.
     const recoveryMs = founderGraceMs + (truth.hasExactTiming ? 20 * truth.world.latencyMs[1] : seedTimeoutMs)
-    const since = Math.max(process.startedAt, truth.now - recoveryMs) - rejectionMs
+    const since = Math.max(process.startedAt, truth.now - recoveryMs) - rejectionMemoryMs
     const reached = new Set([process])
     for (const each of reached) for (const other of others) if (each.hasSeed(other)) reached.add(other)
     reached.delete(process)
@@ -117,13 +117,13 @@ export class JoinModel implements SubModel {
   #checkResult(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): void {
     const truth = this.#truth
     const { label, startedAt } = process
-    const others = truth.processes.filter((other) => other !== process && other.goneAt >= startedAt)
+    const others = truth.processes.filter((other) => other !== process && other.portClosedAt >= startedAt)
     const rejectedAt = this.#rejectedAt.get(process) ?? -Infinity
     if (process.discoveredAt.size === 0 && rejectedAt >= Math.max(startedAt, truth.now - founderGraceMs)) {
       this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
     }
     if (!isComplete) {
-      const hadFault = !truth.reach.isFaultless(startedAt) || others.some(({ exitCount }) => exitCount > 0)
+      const hadFault = !truth.reach.isFaultFreeSince(startedAt) || others.some(({ exitCount }) => exitCount > 0)
       const hadTrouble = hadFault || this.#mayAwaitRejectedPeer(process, others)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
     }
@@ -148,14 +148,14 @@ export class JoinModel implements SubModel {
     const truth = this.#truth
     const { label, startedAt } = process
     // `addPeer` makes a lone peer join again.
-    const insider = truth.addedSeedAt < startedAt ? truth.holders.findReachableInsider(process) : undefined
-    this.#check('founding', insider === undefined, () => `${label} has founded a cluster beside ${insider?.label}`)
+    const donor = truth.lastAddPeerAt < startedAt ? truth.holders.findReachableDonor(process) : undefined
+    this.#check('founding', donor === undefined, () => `${label} has founded a cluster beside ${donor?.label}`)
     const ms = truth.now - startedAt
     const founded = (): string => `${label} has founded a cluster after ${ms} ms`
     const isClosed = (address: string): boolean => !others.some(({ name }) => name === address)
     const { lookupsFailUntil } = truth.reach
     const hasUnresponsiveSeed = process.usesDNSSeed
-      ? process.startedWithoutLookups && lookupsFailUntil === Infinity
+      ? process.startedDuringDNSOutage && lookupsFailUntil === Infinity
       : process.seedAddresses.some(isClosed)
     if (hasUnresponsiveSeed || process.usesDNSSeed)
       this.#check('patience', truth.now >= startedAt + seedTimeoutMs, founded)
@@ -163,11 +163,11 @@ export class JoinModel implements SubModel {
     const hasNoSeed = process.usesDNSSeed
       ? others.length === 0 && lookupsFailUntil < startedAt
       : process.seedAddresses.length === 0
-    const isUndisturbed = truth.reach.isFaultless(startedAt) && truth.addedSeedAt < startedAt
+    const isUndisturbed = truth.reach.isFaultFreeSince(startedAt) && truth.lastAddPeerAt < startedAt
     if (!hasNoSeed || process.exitCount > 0) return
     if (!truth.hasExactTiming || !isUndisturbed || process.discoveredAt.size > 0) return this.#check.excuse('founding')
     const limitMs = founderGraceMs + (process.usesDNSSeed ? dnsGraceMs : 0)
-    this.#check('founding', ms <= limitMs + truth.delaySince(startedAt), founded)
+    this.#check('founding', ms <= limitMs + truth.maxDelaySince(startedAt), founded)
   }
 
   #checkStop(process: ProcessState): void {
@@ -176,7 +176,8 @@ export class JoinModel implements SubModel {
     const hasWarned = this.#warnedAtStop.has(process)
     if (hasWarned)
       this.#check('lastStop', this.#writers.has(process), () => `${label} warns of writes that it never made`)
-    const ranSince = (at: number): boolean => truth.processes.some((other) => other !== process && other.goneAt >= at)
+    const ranSince = (at: number): boolean =>
+      truth.processes.some((other) => other !== process && other.portClosedAt >= at)
     if (
       this.#setters.has(process) &&
       !process.usesDNSSeed &&
@@ -185,13 +186,17 @@ export class JoinModel implements SubModel {
     ) {
       this.#check('lastStop', hasWarned, () => `the writes of ${label} reached no peer, and stop() did not warn`)
     }
-    if (ranSince(endedAt) || process.lastLive.length > 0) return
+    if (ranSince(endedAt) || process.livePeersAtStop.length > 0) return
     // A peer that is still joining waits for its seeds, and a dispatcher waits for its calls.
     if (!truth.hasExactTiming || process.joinedAt === Infinity || process.features.includes('calls')) {
       return this.#check.excuse('lastStop')
     }
     const ms = truth.now - endedAt
-    this.#check('lastStop', ms <= maxLoneStopMs + truth.delaySince(endedAt), () => `stop() of ${label} took ${ms} ms`)
+    this.#check(
+      'lastStop',
+      ms <= maxLastPeerStopMs + truth.maxDelaySince(endedAt),
+      () => `stop() of ${label} took ${ms} ms`,
+    )
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {

@@ -147,11 +147,11 @@ export class KeyModel implements SubModel {
   #checkHotKeys(observer: ProcessState, view: PeerSnapshot, owner: ProcessState): void {
     const truth = this.#truth
     const ids = view.keys.get(owner.name)
-    const isExcused = truth.isExcused('joinedHotKeys', observer)
+    const isExcused = truth.isExemptFromRule('joinedHotKeys', observer)
     for (const { key, at, presentSince, maxBytes } of this.#keysOf(owner).values()) {
       if (at < truth.settledAt || presentSince >= truth.settledAt) continue
       const lacks = (): string => `${observer.label} lacks ${key} of ${owner.label}`
-      if (isExcused || observer.mayOmit(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
+      if (isExcused || observer.maySkipEntry(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
       else this.#check('joinedHotKeys', ids?.has(key) === true, lacks)
     }
   }
@@ -166,7 +166,8 @@ export class KeyModel implements SubModel {
       for (const owner of leavers) {
         const wasThere =
           observer.joinedAt < owner.startedAt || (truth.startedBeforeRound(observer) && truth.startedBeforeRound(owner))
-        const isHeir = truth.holders.heirsOf(owner).includes(observer) && owner.consideredAliveAtStop(observer)
+        const isHeir =
+          truth.holders.getHandoffRecipients(owner).includes(observer) && owner.consideredAliveAtStop(observer)
         const isDue = isHeir || (wasThere && owner.hasHandedOff)
         if (isDue && view.keys.has(owner.name)) this.#compareKeys('lastKeys', observer, view, owner)
         else if (wasThere) this.#check.excuse('lastKeys')
@@ -191,7 +192,7 @@ export class KeyModel implements SubModel {
       // Releases up to 1.4.0 never fetch a key that a relay skipped because of its own size limits, even if the key's
       // owner returns.
       const mayLack = observer.isPastRelease && observer.omissions.own.has('source')
-      if (isRight || id !== undefined || !(mayLack || observer.mayOmit(owner, key, write?.bytes ?? 0))) {
+      if (isRight || id !== undefined || !(mayLack || observer.maySkipEntry(owner, key, write?.bytes ?? 0))) {
         return this.#check(rule, isRight, reads)
       }
       const hasMet = rule === 'keysAgree' && this.#truth.isMembershipStable && (write?.at ?? 0) > settledAt

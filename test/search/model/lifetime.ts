@@ -13,7 +13,7 @@ export interface Expiring {
  * Whether a value or event has expired on every peer. A TTL is sent as the time remaining, so every delay extends it.
  */
 export function hasExpiredEverywhere(truth: RunGroundTruth, { at, expiresAt }: Expiring): boolean {
-  return truth.now > expiresAt && truth.now > expiresAt + expiryToleranceMs + truth.delaySince(at)
+  return truth.now > expiresAt && truth.now > expiresAt + expiryToleranceMs + truth.maxDelaySince(at)
 }
 
 /** Whether a value or event can't have expired on any peer yet. */

@@ -4,12 +4,12 @@ import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 
 /** Time limit for all peers to detect a killed process. `silenceDetectionMs` applies to an unresponsive host. */
 const crashDetectionMs = 200
-const silenceDetectionMs = 5_000
+const hostDownDetectionMs = 5_000
 /**
  * The detection time limit if most peers become unresponsive. It is longer because too few peers remain to confirm a
  * suspicion, and an observer may itself be the one that is cut off.
  */
-const unconfirmedDetectionMs = 10_000
+const massFailureDetectionMs = 10_000
 
 /** Checks that peers know which others are alive, and that they detect failures in time. */
 export class MembershipModel implements SubModel {
@@ -42,7 +42,7 @@ export class MembershipModel implements SubModel {
     const { reach, settledAt } = truth
     const areSettled = other === undefined && truth.startedBeforeRound(peer) && truth.startedBeforeRound(observer)
     const areUntouched = reach.wasUnaffected(peer, settledAt) && reach.wasUnaffected(observer, settledAt)
-    if (!areSettled || !areUntouched || !peer.isConfirmed) return this.#check.excuse(rule)
+    if (!areSettled || !areUntouched || !peer.wasStopConfirmed) return this.#check.excuse(rule)
     // Duplicate transfers from releases up to 1.6.0 can crowd out any peer's heartbeats on a low-bandwidth link.
     const isCrowded = reach.hasThrottledLinks && truth.running().some(({ lacksPulls }) => lacksPulls)
     if (peer.isRunning && isCrowded) return this.#check.excuse(rule)
@@ -53,8 +53,8 @@ export class MembershipModel implements SubModel {
     const ms = truth.now - peer.endedAt
     const silent = truth.processes.filter(({ end, endedAt }) => end === 'vanish' && endedAt > truth.settledAt)
     const silenceLimit =
-      (silent.length > truth.running().length ? unconfirmedDetectionMs : silenceDetectionMs) * truth.slowness
-    const limit = (peer.end === 'kill' ? crashDetectionMs : silenceLimit) + truth.delaySince(peer.endedAt)
+      (silent.length > truth.running().length ? massFailureDetectionMs : hostDownDetectionMs) * truth.slowness
+    const limit = (peer.end === 'kill' ? crashDetectionMs : silenceLimit) + truth.maxDelaySince(peer.endedAt)
     this.#check('detection', ms <= limit, () => `${report} ${ms} ms after its end by ${peer.end}`)
   }
 

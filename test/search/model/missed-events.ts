@@ -6,7 +6,7 @@ import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } fr
  * Tracks the events from one incarnation of a sender that a receiver must either receive or report as missed in this
  * round.
  */
-interface EventAccount {
+interface OutstandingEvents {
   /**
    * The IDs of the events that were published after the receiver joined and that it hasn't received, each with the rule
    * to check it under.
@@ -20,19 +20,19 @@ export class MissedEventModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   /** The outstanding events, by receiver and then by sender name. */
-  readonly #accounts = new Map<ProcessState, Map<string, EventAccount>>()
+  readonly #outstandingEvents = new Map<ProcessState, Map<string, OutstandingEvents>>()
   /**
    * The processes that have emitted `start`. Events that a process sends before then aren't tracked, because they can
    * expire without ever being published.
    */
   readonly #startedProcesses = new Set<ProcessState>()
   /** The names of the peers that have stopped or been killed at least once. */
-  readonly #endedNames = new Set<string>()
+  readonly #exitedPeerNames = new Set<string>()
   /**
    * For each receiver, the peers that it reported in `peer:new` without a following `peer:start`. That `peer:new` may
    * refer to an incarnation that has already ended.
    */
-  readonly #discoveredDeparted = new Map<ProcessState, Set<string>>()
+  readonly #possiblyDepartedPeers = new Map<ProcessState, Set<string>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
@@ -44,27 +44,27 @@ export class MissedEventModel implements SubModel {
       case 'listening':
         return void this.#startedProcesses.add(process)
       case 'peer:new':
-        if (this.#endedNames.has(fact.peer))
-          getOrCreate(this.#discoveredDeparted, process, () => new Set()).add(fact.peer)
+        if (this.#exitedPeerNames.has(fact.peer))
+          getOrCreate(this.#possiblyDepartedPeers, process, () => new Set()).add(fact.peer)
         return
       case 'peer:start':
-        return void this.#discoveredDeparted.get(process)?.delete(fact.peer)
+        return void this.#possiblyDepartedPeers.get(process)?.delete(fact.peer)
       case 'joined':
-        return void this.#accounts.set(process, new Map())
+        return void this.#outstandingEvents.set(process, new Map())
       case 'stopping':
       case 'killed':
         this.#startedProcesses.delete(process)
-        this.#endedNames.add(process.name)
-        this.#discoveredDeparted.delete(process)
-        this.#accounts.delete(process)
-        for (const accounts of this.#accounts.values()) accounts.delete(process.name)
+        this.#exitedPeerNames.add(process.name)
+        this.#possiblyDepartedPeers.delete(process)
+        this.#outstandingEvents.delete(process)
+        for (const accounts of this.#outstandingEvents.values()) accounts.delete(process.name)
         return
       case 'said':
         return this.#startedProcesses.has(process) ? this.#recordEvent(fact.id, process) : undefined
       case 'heard':
-        return void this.#accounts.get(process)?.get(fact.peer)?.unheard.delete(fact.id)
+        return void this.#outstandingEvents.get(process)?.get(fact.peer)?.unheard.delete(fact.id)
       case 'missed': {
-        const account = this.#accounts.get(process)?.get(fact.peer)
+        const account = this.#outstandingEvents.get(process)?.get(fact.peer)
         if (account !== undefined) account.missed += fact.count
         return
       }
@@ -73,17 +73,17 @@ export class MissedEventModel implements SubModel {
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
-    for (const [receiver, accounts] of this.#accounts) {
+    for (const [receiver, accounts] of this.#outstandingEvents) {
       for (const sender of views.keys()) {
         const account = accounts.get(sender.name)
-        if (account !== undefined) this.#checkAccount(receiver, sender, account)
+        if (account !== undefined) this.#checkOutstandingEvents(receiver, sender, account)
       }
       accounts.clear()
     }
   }
 
   #recordEvent(id: number, sender: ProcessState): void {
-    for (const [receiver, accounts] of this.#accounts) {
+    for (const [receiver, accounts] of this.#outstandingEvents) {
       if (receiver === sender) continue
       const { unheard } = getOrCreate(accounts, sender.name, () => ({ unheard: new Map(), missed: 0 }))
       unheard.set(id, this.#pickRule(receiver, sender))
@@ -96,15 +96,15 @@ export class MissedEventModel implements SubModel {
    */
   #pickRule(receiver: ProcessState, sender: ProcessState): Rule {
     const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
-    if (hasMet && this.#discoveredDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
+    if (hasMet && this.#possiblyDepartedPeers.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
     if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
     // An earlier release doesn't publish its age, so clock skew can make it look like an older sender.
     return sender.isPastRelease && this.#truth.hasClockSkew ? 'olderSender' : 'eventCounted'
   }
 
-  #checkAccount(receiver: ProcessState, sender: ProcessState, { unheard, missed }: EventAccount): void {
-    if (this.#truth.isExcused('eventCounted', receiver)) return this.#check.excuse('eventCounted')
+  #checkOutstandingEvents(receiver: ProcessState, sender: ProcessState, { unheard, missed }: OutstandingEvents): void {
+    if (this.#truth.isExemptFromRule('eventCounted', receiver)) return this.#check.excuse('eventCounted')
     for (const rule of new Set<Rule>(['eventCounted', ...unheard.values()])) {
       const ids = [...unheard].flatMap(([id, each]) => (each === rule || each === 'eventCounted' ? id : []))
       this.#check(

@@ -4,7 +4,7 @@ import { SearchModel } from './model.js'
 import { rules, type Rule } from './rules.js'
 import { features, type Command, type Step } from '../plan.js'
 import { run } from '../run.js'
-import { applySwitches, getSwitchNames } from '../switches.js'
+import { applyBugSwitches, getBugSwitchNames } from '../switches.js'
 import { plainWorld } from '../fixtures/world.js'
 
 const world = plainWorld(features)
@@ -60,7 +60,7 @@ const steps: Step[] = [
 ]
 
 const right: Fact[] = []
-const { unchecked } = applySwitches({ world, steps }, getSwitchNames(false))
+const { unchecked } = applyBugSwitches({ world, steps }, getBugSwitchNames(false))
 await run({ world, steps }, { unchecked, trace: (fact) => right.push(fact) })
 right.sort((a, b) => a.at - b.at)
 

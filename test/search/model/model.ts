@@ -81,16 +81,18 @@ export class SearchModel {
     truth.onFact(fact)
   }
 
-  readonly #check: RuleChecker = Object.assign(this.#checkRule.bind(this), { excuse: this.#excuse.bind(this) })
+  readonly #check: RuleChecker = Object.assign(this.#checkRule.bind(this), {
+    excuse: this.#recordSkippedCheck.bind(this),
+  })
 
   #checkRule(rule: Rule, holds: boolean, message: () => string): void {
-    if (this.#skippedRules.includes(rule)) return this.#excuse(rule)
+    if (this.#skippedRules.includes(rule)) return this.#recordSkippedCheck(rule)
     this.checks[rule] = (this.checks[rule] ?? 0) + 1
     if (holds || this.findings.some((finding) => finding.rule === rule)) return
     this.findings.push({ rule, at: this.#truth.now, message: message() })
   }
 
-  #excuse(rule: Rule): void {
+  #recordSkippedCheck(rule: Rule): void {
     this.excused[rule] = (this.excused[rule] ?? 0) + 1
   }
 }

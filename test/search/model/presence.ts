@@ -7,7 +7,7 @@ export class PresenceModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   /** When each current presence entry was tracked, by ID. */
-  readonly #tracked = new Map<number, number>()
+  readonly #trackedAtById = new Map<number, number>()
   /** The presence list that each process would build from its `join` and `leave` handlers. */
   readonly #listsFromHandlers = new Map<ProcessState, Set<number>>()
 
@@ -17,8 +17,8 @@ export class PresenceModel implements SubModel {
   }
 
   onFact(fact: Fact, process: ProcessState): void {
-    if (fact.is === 'tracked') this.#tracked.set(fact.id, fact.at)
-    if (fact.is === 'untracked') this.#tracked.delete(fact.id)
+    if (fact.is === 'tracked') this.#trackedAtById.set(fact.id, fact.at)
+    if (fact.is === 'untracked') this.#trackedAtById.delete(fact.id)
     if (fact.is === 'joined' && process.features.includes('presence')) this.#checkJoin(process, fact)
     if (fact.is !== 'entered' && fact.is !== 'left') return
     const { is, id, peer } = fact
@@ -38,7 +38,7 @@ export class PresenceModel implements SubModel {
     const { view } = fact
     const mustHold = truth.holders.mustHaveData(process, fact)
     const listed = new Set(view.presence.map(([id]) => id))
-    for (const [id, at] of this.#tracked) {
+    for (const [id, at] of this.#trackedAtById) {
       const owner = findValueWriter(truth, id)
       if (
         at >= truth.settledAt ||
@@ -54,11 +54,13 @@ export class PresenceModel implements SubModel {
   }
 
   #mayLackEntry(process: ProcessState, id: number): boolean {
-    return process.mayOmit(findValueWriter(this.#truth, id) as ProcessState, '', 0)
+    return process.maySkipEntry(findValueWriter(this.#truth, id) as ProcessState, '', 0)
   }
 
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
-    const expected = new Set([...this.#tracked.keys()].filter((id) => findValueWriter(this.#truth, id)?.isRunning))
+    const expected = new Set(
+      [...this.#trackedAtById.keys()].filter((id) => findValueWriter(this.#truth, id)?.isRunning),
+    )
     for (const [process, view] of views) {
       if (!process.features.includes('presence')) continue
       const listed = view.presence.map(([id]) => id)

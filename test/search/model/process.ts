@@ -24,7 +24,7 @@ export class ProcessState {
    * When the process closed its port. In a graceful shutdown this is later than `endedAt`, which is when the shutdown
    * started.
    */
-  goneAt = Infinity
+  portClosedAt = Infinity
   end: 'stop' | 'kill' | 'vanish' | undefined
   /**
    * How many of the process's incarnations have ended. `lastStopAt` and `hasEverJoined` also cover all incarnations.
@@ -36,8 +36,8 @@ export class ProcessState {
    * False if the latest `stop()` call rejected. `lastLive` lists the peers that this process considered alive at the
    * time of that call.
    */
-  isConfirmed = true
-  lastLive: readonly string[] = []
+  wasStopConfirmed = true
+  livePeersAtStop: readonly string[] = []
   /** When this incarnation last emitted `peer:new` for each other peer, by name. */
   readonly discoveredAt = new Map<string, number>()
   /**
@@ -46,13 +46,13 @@ export class ProcessState {
    */
   hasHandedOff = false
   /** Whether the process's host was down before it started. */
-  wasSilent = false
+  wasHostDown = false
   /**
    * Whether the seed is a hostname. `startedWithoutLookups` is true if DNS lookups were failing when the process
    * started.
    */
   usesDNSSeed = false
-  startedWithoutLookups = false
+  startedDuringDNSOutage = false
   /** The addresses that the seeds resolved to when the process started, excluding its own. */
   seedAddresses: readonly string[] = []
   /** The processes that were running at those seed addresses when this process started. */
@@ -86,14 +86,16 @@ export class ProcessState {
 
   /** Whether this process considered the current incarnation of `other` alive when it started to shut down. */
   consideredAliveAtStop(other: ProcessState): boolean {
-    return this.lastLive.includes(other.name) && (this.discoveredAt.get(other.name) ?? -Infinity) >= other.startedAt
+    return (
+      this.livePeersAtStop.includes(other.name) && (this.discoveredAt.get(other.name) ?? -Infinity) >= other.startedAt
+    )
   }
 
   /**
    * Whether this process may skip an entry from `writer`, because it has lower size limits than `writer` does. `bytes`
    * is the value's size before encoding.
    */
-  mayOmit(writer: ProcessState, key: string, bytes: number): boolean {
+  maySkipEntry(writer: ProcessState, key: string, bytes: number): boolean {
     const isLower = (limit: keyof typeof defaultLimits): boolean => this.limits[limit] < writer.limits[limit]
     if (isLower('maxStateBytes') && this.omissions.own.has('maxStateBytes')) return true
     if (isLower('maxKeyBytes') && Buffer.byteLength(key) + keyOverheadBytes > this.limits.maxKeyBytes) return true

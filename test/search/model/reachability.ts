@@ -2,16 +2,16 @@ import type { Bandwidth } from '../../../simulation/world/bandwidth.js'
 import type { FactOf } from '../facts.js'
 
 /** Connection attempts may keep timing out and being retried for this long after a network fault ends. */
-const redialMs = 10_000
+const maxReconnectMs = 10_000
 /** After a stall, a peer refutes any report of its death within this time. */
-const refuteMs = 2_000
+const maxRefutationMs = 2_000
 
 interface Fault {
   /** When the fault's effects end. */
   until: number
   /** The machines that the fault can cause to appear dead, or undefined if it can affect all of them. */
   readonly names: readonly string[] | undefined
-  readonly deafness?: InboundOutage
+  readonly inboundOutage?: InboundOutage
   /** Whether the fault disrupts messages between two machines. */
   blocks(a: string, b: string): boolean
 }
@@ -52,13 +52,13 @@ export class Reachability {
   }
 
   /** Whether there has been no fault anywhere since the given time. */
-  isFaultless(since: number): boolean {
+  isFaultFreeSince(since: number): boolean {
     return this.#faults.every(({ until }) => until < since)
   }
 
   /** Whether all faults had been removed by the given time, although peers may still have been reconnecting. */
   hasHealedBy(at: number): boolean {
-    return this.#faults.every(({ until }) => until <= at + redialMs * this.#slowness)
+    return this.#faults.every(({ until }) => until <= at + maxReconnectMs * this.#slowness)
   }
 
   get hasThrottledLinks(): boolean {
@@ -73,14 +73,14 @@ export class Reachability {
    * Describes the active fault that stops one machine from receiving anything. Undefined if there is none, or if this
    * round has had other faults too.
    */
-  get deafness(): InboundOutage | undefined {
+  get inboundOutage(): InboundOutage | undefined {
     const [fault] = this.#faults
-    return this.#faults.length === 1 && fault?.until === Infinity ? fault.deafness : undefined
+    return this.#faults.length === 1 && fault?.until === Infinity ? fault.inboundOutage : undefined
   }
 
   onStalled({ name }: NamedMachine, until: number): void {
     const blocks = (a: string, b: string): boolean => a === name || b === name
-    this.#faults.push({ until: until + refuteMs * this.#slowness, names: [name], blocks })
+    this.#faults.push({ until: until + maxRefutationMs * this.#slowness, names: [name], blocks })
   }
 
   onNetworkFault({ how, names, at }: FactOf<'disturbed'>): void {
@@ -89,7 +89,7 @@ export class Reachability {
     const isLink = how === 'link' || how === 'clog'
     const blocks = (a: string, b: string): boolean =>
       isLink ? names.includes(a) && names.includes(b) : how === 'weather' || names.includes(a) !== names.includes(b)
-    const deaf = how === 'deafen' && { deafness: { name: names[0] as string, since: at } }
+    const deaf = how === 'deafen' && { inboundOutage: { name: names[0] as string, since: at } }
     this.#faults.push({ until: Infinity, names: isLink ? names : undefined, blocks, ...deaf })
   }
 
@@ -101,7 +101,7 @@ export class Reachability {
   /** Records that the network has no faults from `at` onward. */
   onHealed(at: number): void {
     this.#bandwidths.clear()
-    for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + redialMs * this.#slowness
+    for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + maxReconnectMs * this.#slowness
     this.lookupsFailUntil = Math.min(this.lookupsFailUntil, at)
     this.rejectsUntil = Math.min(this.rejectsUntil, at)
   }

@@ -6,16 +6,16 @@ import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } fr
 /** If two writes are more than this far apart and the clocks are correct, the later one wins. */
 const clockToleranceMs = 1_000
 /** A cluster needs up to this long to settle after a peer has returned. */
-const rejoinMs = 5_000
+const maxRejoinMs = 5_000
 
 /** How long the tombstone lasts for a key that peers adopt with `believe`. */
-const beliefDeletionMs = 86_400_000
+const believeTombstoneTtlMs = 86_400_000
 
 /**
  * The size of a tombstone in bytes, excluding its key. Tombstones are only evicted early once they take up more than
  * `tombstoneBudgetFraction` of `maxSharedBytes`.
  */
-const deletionBytes = 120
+const tombstoneBytes = 120
 const tombstoneBudgetFraction = 1 / 40
 
 /** A write of a value, or a deletion if `id` is undefined. */
@@ -61,7 +61,7 @@ export class RegisterModel implements SubModel {
   readonly #lastViews = new Map<ProcessState, PeerSnapshot>()
   #writeCount = 0
   /** An upper estimate of the bytes that tombstones use, from all deletions and values with a TTL so far. */
-  #deletionBytes = 0
+  #tombstoneBytes = 0
 
   constructor(truth: RunGroundTruth, check: RuleChecker, space: 'maps' | 'beliefs') {
     this.#truth = truth
@@ -87,7 +87,7 @@ export class RegisterModel implements SubModel {
     const register = getOrCreate(this.#registers, key, createRegister)
     register.writes.push(write)
     if (id !== undefined && ttlMs === Infinity) return
-    this.#deletionBytes += deletionBytes + key.length
+    this.#tombstoneBytes += tombstoneBytes + key.length
     register.mayHaveTombstone = true
   }
 
@@ -150,7 +150,7 @@ export class RegisterModel implements SubModel {
       const [id] = ids
       // A value expires at a different time on each peer, so don't check the key until it has expired on all of them.
       if (this.#isExpiring(register)) {
-        register.isUncertain ||= this.#hadNoHolder || this.#mayHaveLostTombstones()
+        register.isUncertain ||= this.#mayHaveLostData || this.#mayHaveLostTombstones()
         continue
       }
       views.forEach(([process], i) => {
@@ -198,7 +198,7 @@ export class RegisterModel implements SubModel {
     const truth = this.#truth
     const { winner, writes } = register
     const all = winner === undefined ? writes : [winner, ...writes]
-    const isKept = (write: Write): boolean => (write === winner ? !this.#hadNoHolder : this.#mustSurvive(write))
+    const isKept = (write: Write): boolean => (write === winner ? !this.#mayHaveLostData : this.#mustSurvive(write))
     const kept = register.isUncertain ? [] : all.filter(isKept)
     const beaterOf = (write: Write): Write | undefined => kept.findLast((other) => this.#beats(other, write, register))
     const isAbsent = (write: Write): boolean => this.#isAbsent(write)
@@ -232,8 +232,8 @@ export class RegisterModel implements SubModel {
     register.isUncertain = false
   }
 
-  get #hadNoHolder(): boolean {
-    return this.#space === 'maps' ? this.#truth.holders.hadNoHolder : this.#truth.hadNoInsider
+  get #mayHaveLostData(): boolean {
+    return this.#space === 'maps' ? this.#truth.holders.mayHaveLostSharedData : this.#truth.hadNoSyncedProcess
   }
 
   /**
@@ -243,8 +243,10 @@ export class RegisterModel implements SubModel {
   #mayHaveLostTombstones(): boolean {
     const truth = this.#truth
     const limit = Math.min(...truth.world.profiles.map(({ maxSharedBytes = Infinity }) => maxSharedBytes))
-    if (this.#space === 'maps' && this.#deletionBytes > tombstoneBudgetFraction * limit) return true
-    return truth.separatedMs + rejoinMs > (this.#space === 'maps' ? truth.world.deletionMS : beliefDeletionMs)
+    if (this.#space === 'maps' && this.#tombstoneBytes > tombstoneBudgetFraction * limit) return true
+    return (
+      truth.maxDisconnectedMs + maxRejoinMs > (this.#space === 'maps' ? truth.world.deletionMS : believeTombstoneTtlMs)
+    )
   }
 
   /** Whether the cluster must still have a write from this round, unless a later one replaced it. */

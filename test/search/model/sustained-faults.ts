@@ -1,5 +1,5 @@
 import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
-import { agreementMs, dialWindowMs } from '../plan.js'
+import { convergenceTimeoutMs, dialWindowMs } from '../plan.js'
 import { isLiveEverywhere } from './lifetime.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
@@ -8,7 +8,7 @@ import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } fr
  * Maximum number of failed connection attempts to one address within `dialWindowMs`. Three retry timers can add up: 14
  * attempts to reach a seed, 8 to reach a neighbor and, without UDP, 23 to gossip with a dead member.
  */
-const maxFailedDials = 50
+const maxFailedConnects = 50
 
 interface Write {
   readonly writer: ProcessState
@@ -44,10 +44,10 @@ export class SustainedFaultModel implements SubModel {
       case 'dialled':
         return this.#check(
           'dialRate',
-          fact.count <= maxFailedDials,
+          fact.count <= maxFailedConnects,
           () =>
             `${process.label} has dialled ${fact.address} in vain ${fact.count} times in ${Math.round(fact.ms)} ms; ` +
-            `${maxFailedDials} are allowed in ${dialWindowMs} ms`,
+            `${maxFailedConnects} are allowed in ${dialWindowMs} ms`,
         )
       case 'set':
       case 'deleted': {
@@ -79,7 +79,7 @@ export class SustainedFaultModel implements SubModel {
    * them.
    */
   #checkMembershipChange(fact: { readonly is: string; readonly peer: string }, observer: ProcessState): void {
-    const deaf = this.#findDeafProcess()?.process
+    const deaf = this.#findInboundBlockedProcess()?.process
     const peer = this.#truth.findByName(fact.peer)
     if (deaf === undefined || peer === undefined || !this.#isHealthy(observer)) return
     if (peer === deaf) {
@@ -91,9 +91,9 @@ export class SustainedFaultModel implements SubModel {
 
   #checkView(view: PeerSnapshot, observer: ProcessState): void {
     const truth = this.#truth
-    const deaf = this.#findDeafProcess()
+    const deaf = this.#findInboundBlockedProcess()
     if (!this.#isHealthy(observer)) return
-    if (!truth.hasExactTiming || (deaf === undefined && !truth.reach.isFaultless(truth.settledAt))) {
+    if (!truth.hasExactTiming || (deaf === undefined && !truth.reach.isFaultFreeSince(truth.settledAt))) {
       return this.#check.excuse('healthyMembers')
     }
     if (deaf !== undefined && this.#hasHadTimeToConverge(deaf.since)) {
@@ -119,7 +119,8 @@ export class SustainedFaultModel implements SubModel {
     const heard = this.#received.get(observer)
     const ids = space === 'maps' ? view.maps : view.keys.get(writer.name)
     const hasArrived = space === 'events' ? heard?.has(id) === true : ids?.get(key) === id
-    const isAtLimit = observer.mayOmit(writer, key, bytes) || (space === 'events' && heard?.has(writer.name) === true)
+    const isAtLimit =
+      observer.maySkipEntry(writer, key, bytes) || (space === 'events' && heard?.has(writer.name) === true)
     if (!hasArrived && isAtLimit) return this.#check.excuse('healthyWrites')
     this.#check(
       'healthyWrites',
@@ -134,21 +135,23 @@ export class SustainedFaultModel implements SubModel {
    * Returns the process that can't receive, provided that this is the round's only fault and no process has started or
    * exited.
    */
-  #findDeafProcess(): { readonly process: ProcessState; readonly since: number } | undefined {
+  #findInboundBlockedProcess(): { readonly process: ProcessState; readonly since: number } | undefined {
     const truth = this.#truth
-    const { deafness } = truth.reach
-    if (deafness === undefined || !truth.hasExactTiming) return undefined
-    const process = truth.findByName(deafness.name)
+    const { inboundOutage } = truth.reach
+    if (inboundOutage === undefined || !truth.hasExactTiming) return undefined
+    const process = truth.findByName(inboundOutage.name)
     const isUnchanged = (each: ProcessState): boolean =>
-      each.isRunning ? truth.startedBeforeRound(each) : each.goneAt < truth.settledAt
+      each.isRunning ? truth.startedBeforeRound(each) : each.portClosedAt < truth.settledAt
     return process?.isRunning === true && truth.processes.every(isUnchanged)
-      ? { process, since: deafness.since }
+      ? { process, since: inboundOutage.since }
       : undefined
   }
 
   #isHealthy(process: ProcessState): boolean {
     return (
-      process.isRunning && this.#truth.startedBeforeRound(process) && process.name !== this.#truth.reach.deafness?.name
+      process.isRunning &&
+      this.#truth.startedBeforeRound(process) &&
+      process.name !== this.#truth.reach.inboundOutage?.name
     )
   }
 
@@ -157,7 +160,7 @@ export class SustainedFaultModel implements SubModel {
    * virtual time has fractional milliseconds.
    */
   #hasHadTimeToConverge(at: number): boolean {
-    return Math.round(this.#truth.now - at) >= agreementMs * this.#truth.slowness
+    return Math.round(this.#truth.now - at) >= convergenceTimeoutMs * this.#truth.slowness
   }
 
   #formatAge(at: number): string {

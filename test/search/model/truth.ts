@@ -41,7 +41,7 @@ export class RunGroundTruth {
   readonly holders = new DataHolders(this)
   now = 0
   /** When the test last called `addPeer`. */
-  addedSeedAt = -Infinity
+  lastAddPeerAt = -Infinity
   settledAt = -Infinity
   isFaultFree = false
   /** Whether this round has had no fault, and no process has started or exited in it. */
@@ -50,10 +50,10 @@ export class RunGroundTruth {
    * Whether, at some point in this round, no running process had all the data from before the round. If so, keys
    * adopted with `believe` may be lost, because a stopping peer doesn't hand them off.
    */
-  hadNoInsider = false
+  hadNoSyncedProcess = false
   hasClockSkew = false
   /** The earliest time in this round at which a peer may have been partitioned, stalled or stopped. */
-  #separatedAt = Infinity
+  #firstDisconnectAt = Infinity
   readonly #delays: { until: number; readonly ms: number }[] = []
 
   constructor(world: World, hasExactTiming: boolean) {
@@ -63,7 +63,7 @@ export class RunGroundTruth {
     this.reach = new Reachability(this.slowness)
   }
 
-  get findsSilentSeeds(): boolean {
+  get probesUnresponsiveSeeds(): boolean {
     return this.world.udp && this.slowness === 1
   }
 
@@ -71,17 +71,17 @@ export class RunGroundTruth {
   mayBeForgotten(process: ProcessState): boolean {
     const forgetMs = Math.min(...this.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const isBounded = this.world.profiles.some(({ maxPeers }) => maxPeers < this.processes.length)
-    const isSafe = process.isRunning && this.reach.isFaultless(this.settledAt)
+    const isSafe = process.isRunning && this.reach.isFaultFreeSince(this.settledAt)
     return !this.isFaultFree && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
   }
 
   /** The longest time that a peer may have been cut off in this round. */
-  get separatedMs(): number {
-    return Math.max(0, this.now - this.#separatedAt)
+  get maxDisconnectedMs(): number {
+    return Math.max(0, this.now - this.#firstDisconnectAt)
   }
 
   /** Whether a process runs a release that is known to violate a rule. */
-  isExcused(rule: Rule, { isPastRelease }: ProcessState): boolean {
+  isExemptFromRule(rule: Rule, { isPastRelease }: ProcessState): boolean {
     return isPastRelease && this.world.excusedInReleases?.includes(rule) === true
   }
 
@@ -95,7 +95,7 @@ export class RunGroundTruth {
   }
 
   /** Returns the maximum total time that stalls and the network can have delayed messages since `at`. */
-  delaySince(at: number): number {
+  maxDelaySince(at: number): number {
     const usualMs = this.hasExactTiming ? 20 * this.world.latencyMs[1] : 5_000
     return this.#delays.reduce((sum, { until, ms }) => sum + (until >= at ? ms : 0), usualMs)
   }
@@ -119,7 +119,7 @@ export class RunGroundTruth {
       case 'peer:new':
         return void process.discoveredAt.set(fact.peer, fact.at)
       case 'seeded':
-        return void (this.addedSeedAt = fact.at)
+        return void (this.lastAddPeerAt = fact.at)
       case 'peer:rejected': {
         const [, by, limit] = /^(\S+) leaves out entries .* its (\w+) is/.exec(fact.reason) ?? []
         if (limit !== undefined) process.omissions[by === process.name ? 'own' : 'others'].add(limit)
@@ -127,12 +127,12 @@ export class RunGroundTruth {
         return
       }
       case 'stopping':
-        process.lastLive = fact.view.live
+        process.livePeersAtStop = fact.view.live
         return this.#onEnded(process, 'stop')
       case 'stopped':
-        return void (process.goneAt = process.lastStopAt = fact.at)
+        return void (process.portClosedAt = process.lastStopAt = fact.at)
       case 'killed':
-        process.goneAt = fact.at
+        process.portClosedAt = fact.at
         return this.#onEnded(process, fact.silently ? 'vanish' : 'kill')
       case 'stalled':
         this.#delays.push({ until: fact.at + fact.ms, ms: fact.ms })
@@ -149,7 +149,7 @@ export class RunGroundTruth {
       case 'healed':
         return this.reach.onHealed(fact.from)
       case 'unconfirmed':
-        process.isConfirmed = false
+        process.wasStopConfirmed = false
         return this.#onFault()
       case 'skewed':
         this.hasClockSkew = true
@@ -161,16 +161,16 @@ export class RunGroundTruth {
   }
 
   #onStarted(process: ProcessState, { seeds, looksUp, wasSilent }: FactOf<'started'>): void {
-    if (process.end !== undefined) this.#separatedAt = Math.min(this.#separatedAt, process.endedAt)
+    if (process.end !== undefined) this.#firstDisconnectAt = Math.min(this.#firstDisconnectAt, process.endedAt)
     process.seeds = this.running().filter(({ name }) => seeds.includes(name))
     process.startedAt = this.now
     process.seedAddresses = seeds.filter((address) => address !== process.name)
     process.usesDNSSeed = looksUp
-    process.startedWithoutLookups = this.reach.lookupsFailUntil === Infinity
-    process.wasSilent = wasSilent
-    process.isConfirmed = true
+    process.startedDuringDNSOutage = this.reach.lookupsFailUntil === Infinity
+    process.wasHostDown = wasSilent
+    process.wasStopConfirmed = true
     process.discoveredAt.clear()
-    process.joinedAt = process.endedAt = process.goneAt = Infinity
+    process.joinedAt = process.endedAt = process.portClosedAt = Infinity
     process.end = undefined
     this.isMembershipStable = false
     // Release 1.0.0 doesn't tell a joining peer which data it must wait for.
@@ -186,8 +186,8 @@ export class RunGroundTruth {
     const running = this.running()
     const joining = running.filter(({ joinedAt }) => joinedAt === Infinity)
     if (joining.some(({ seeds }) => end !== 'stop' || seeds.includes(process))) this.#onFault()
-    if (!running.some((each) => this.holders.isInsider(each) && this.#supportsAllFeatures(each))) {
-      this.hadNoInsider = true
+    if (!running.some((each) => this.holders.isFullySynced(each) && this.#supportsAllFeatures(each))) {
+      this.hadNoSyncedProcess = true
       this.#onFault()
     }
     if (end === 'stop') process.hasHandedOff = this.isFaultFree && hadJoined
@@ -200,7 +200,7 @@ export class RunGroundTruth {
 
   #onFault(): void {
     this.isFaultFree = this.isMembershipStable = false
-    this.#separatedAt = Math.min(this.#separatedAt, this.now)
+    this.#firstDisconnectAt = Math.min(this.#firstDisconnectAt, this.now)
     this.#invalidateHandoffs()
   }
 
@@ -216,8 +216,8 @@ export class RunGroundTruth {
     this.#invalidateHandoffs()
     this.settledAt = this.now
     this.isFaultFree = this.isMembershipStable = running.length > 0
-    this.hadNoInsider = !running.some((each) => this.#supportsAllFeatures(each))
-    this.#separatedAt = Infinity
+    this.hadNoSyncedProcess = !running.some((each) => this.#supportsAllFeatures(each))
+    this.#firstDisconnectAt = Infinity
   }
 }
 

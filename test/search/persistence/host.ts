@@ -8,7 +8,7 @@ export class DiskHost {
   /** All the data that a resolved `flushShared()` or `stop()` call has confirmed as saved on this disk. */
   readonly confirmed = new MinimumState()
   /** For each dead process, when it died and the data that it had confirmed as saved. */
-  readonly orphans: { readonly diedAt: number; readonly confirmed: MinimumState }[] = []
+  readonly deadProcessData: { readonly diedAt: number; readonly confirmed: MinimumState }[] = []
   #fullUntil = -Infinity
 
   constructor(random: Random) {

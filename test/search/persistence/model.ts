@@ -2,9 +2,9 @@ import type { FindingCollector } from '../findings.js'
 import type { Rule } from './rules.js'
 
 /** A TTL is sent as the time remaining, so it is extended when a partition or a stall delays the message. */
-const lateExpiryMs = 60_000
+const lateExpiryToleranceMs = 60_000
 /** TTLs are rounded whenever they are sent or saved. */
-const roundingMs = 100
+const roundingToleranceMs = 100
 
 /** One write to a map. */
 export interface Write {
@@ -49,7 +49,7 @@ export class MinimumState {
 /** Records every write in a run, and checks whether the state that a peer reads is consistent with those writes. */
 export class PersistenceModel {
   /** The sum of all increments, by counter name. */
-  readonly added = new Map<string, number>()
+  readonly incrementTotals = new Map<string, number>()
   /** The periods in which no peer was running. */
   readonly downtimes: { readonly from: number; readonly to: number }[] = []
   readonly clockJumps: { readonly at: number; readonly ms: number }[] = []
@@ -78,7 +78,7 @@ export class PersistenceModel {
   checkView(reader: string, { values, counts }: PersistenceView, floor: MinimumState, now: number): void {
     const { check, tally } = this.#findings
     for (const [name, count] of counts) {
-      const [least, most] = [floor.counts.get(name) ?? 0, this.added.get(name) ?? 0]
+      const [least, most] = [floor.counts.get(name) ?? 0, this.incrementTotals.get(name) ?? 0]
       check('countsOnce', count <= most, now, () => `${reader} reads ${name} as ${count}, but ${most} was added`)
       check('survives', count >= least, now, () => `${reader} reads ${name} as ${count}, expected at least ${least}`)
     }
@@ -86,7 +86,7 @@ export class PersistenceModel {
       const write = this.findWrite(key, value)
       check('intact', write !== undefined, now, () => `${reader} reads ${key} as ${value.slice(0, 40)}`)
       if (write === undefined || write.endsAt === Infinity) continue
-      const isInTime = now < write.endsAt + lateExpiryMs + this.#sumClockJumpsMs(write, -1)
+      const isInTime = now < write.endsAt + lateExpiryToleranceMs + this.#sumClockJumpsMs(write, -1)
       check('expires', isInTime, now, () => `${reader} still reads ${key} as ${describeWrite(write)}`)
     }
     for (const [key, least] of floor.writes) {
@@ -120,7 +120,7 @@ export class PersistenceModel {
   }
 
   #earliestTombstoneTime(write: Write): number {
-    return write.endsAt - roundingMs - (write.value === undefined ? 0 : this.#sumClockJumpsMs(write, 1))
+    return write.endsAt - roundingToleranceMs - (write.value === undefined ? 0 : this.#sumClockJumpsMs(write, 1))
   }
 
   /**

@@ -12,7 +12,7 @@ import { PersistenceProgram } from './program.js'
 import type { Rule } from './rules.js'
 
 /** Peers that can reach each other agree within this time. */
-const settleMs = 15_000
+const convergenceTimeoutMs = 15_000
 /** A call that is pending for this long is treated as hung. */
 const callTimeoutMs = 60_000
 
@@ -138,7 +138,7 @@ export class PersistenceOperator {
     for (const slot of this.#slots) await this.#awaitCalls(slot)
     const expected = new MinimumState()
     for (const program of this.#readyPrograms()) expected.merge(program.currentState())
-    await this.#wait(settleMs)
+    await this.#wait(convergenceTimeoutMs)
     for (const program of this.#readyPrograms()) program.inspect(expected)
   }
 

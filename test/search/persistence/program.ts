@@ -18,7 +18,7 @@ import { dayMs, deletionMsByMap, type Command, type MapCommand, type MapName } f
 import type { Rule } from './rules.js'
 
 /** A running peer must merge the file that a dead process left on its disk within this time. */
-const maxFileAdoptionMs = 300_000
+const orphanFileMergeTimeoutMs = 300_000
 /**
  * A `flushShared()` call may still fail this long after disk space was freed, because it can join a save that was
  * already failing.
@@ -106,15 +106,17 @@ export class PersistenceProgram {
 
   onKilled(): void {
     this.#state = 'dead'
-    this.#setup.host.orphans.push({ diedAt: this.#clock.now(), confirmed: this.#confirmed })
+    this.#setup.host.deadProcessData.push({ diedAt: this.#clock.now(), confirmed: this.#confirmed })
   }
 
   /** Checks the peer's current state. `expected` is the data that it must have received from other peers. */
   inspect(expected = new MinimumState()): void {
     const { host, model, label, persists } = this.#setup
     const now = this.#clock.now()
-    for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - maxFileAdoptionMs) ? host.orphans : []) {
-      if (Math.max(diedAt, this.#readyAt) + maxFileAdoptionMs <= now) this.#minimumState.merge(confirmed)
+    for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - orphanFileMergeTimeoutMs)
+      ? host.deadProcessData
+      : []) {
+      if (Math.max(diedAt, this.#readyAt) + orphanFileMergeTimeoutMs <= now) this.#minimumState.merge(confirmed)
     }
     model.checkView(label, this.#readView(), this.#minimumState.merge(expected), now)
   }
@@ -138,7 +140,7 @@ export class PersistenceProgram {
   #readView(): PersistenceView {
     const values = new Map<string, string>()
     for (const map of Object.values(this.#maps)) for (const [key, value] of map) values.set(`${map.name}/${key}`, value)
-    const names = [...this.#setup.model.added.keys()]
+    const names = [...this.#setup.model.incrementTotals.keys()]
     return { values, counts: new Map(names.map((name) => [name, this.#peer.counter(name).value])) }
   }
 
@@ -183,7 +185,7 @@ export class PersistenceProgram {
     const { model, label } = this.#setup
     for (const name of ['total', `count of ${label}`]) {
       this.#peer.counter(name).add()
-      model.added.set(name, (model.added.get(name) ?? 0) + 1)
+      model.incrementTotals.set(name, (model.incrementTotals.get(name) ?? 0) + 1)
       this.#minimumState.counts.set(name, (this.#minimumState.counts.get(name) ?? 0) + 1)
     }
     this.#writerIds.recordIncrement(1)

@@ -24,8 +24,8 @@ t.test('a crash that is detected in time is not a violation, and its detection t
   c.nowMs = 9_000
   c.sweeps()
   t.strictSame(c.found, [])
-  t.strictSame(c.check.deaths[0]?.detectionTimesMs, [1_500])
-  t.equal(c.check.falseVerdicts, 0)
+  t.strictSame(c.check.crashes[0]?.detectionTimesMs, [1_500])
+  t.equal(c.check.falseDeathReports, 0)
 })
 
 t.test('a crash that is not detected in time is reported once', async (t) => {
@@ -40,9 +40,9 @@ t.test('a crash that is not detected in time is reported once', async (t) => {
 t.test('a running peer that is declared dead again after it recovers adds two false positives', async (t) => {
   const c = harness()
   c.hears(failed)
-  t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 1])
+  t.strictSame([c.check.falseDeaths, c.check.falseDeathReports], [1, 1])
   c.hears({ kind: 'peer:start', peer: 'peer1' }, failed)
-  t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [2, 2])
+  t.strictSame([c.check.falseDeaths, c.check.falseDeathReports], [2, 2])
 })
 
 t.test('two observers that declare the same running peer dead add only one false positive', async (t) => {
@@ -51,9 +51,9 @@ t.test('two observers that declare the same running peer dead add only one false
   c.checker.onNotices(second, [{ kind: 'peer:new', peer: 'peer1', incarnation: 1, metadata: new Uint8Array(0) }])
   c.hears(failed)
   c.checker.onNotices(second, [failed])
-  t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 2])
+  t.strictSame([c.check.falseDeaths, c.check.falseDeathReports], [1, 2])
   c.hears({ kind: 'peer:start', peer: 'peer1' }, failed)
-  t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 3], 'the second still considers it dead')
+  t.strictSame([c.check.falseDeaths, c.check.falseDeathReports], [1, 3], 'the second still considers it dead')
 })
 
 t.test('an observer that knows only an earlier incarnation need not detect the crash', async (t) => {
@@ -74,6 +74,6 @@ t.test("detection time excludes the observer's own stalls", async (t) => {
   c.nowMs = 2_500
   stalledMs = 800
   c.hears(failed)
-  t.strictSame(c.check.deaths[0]?.detectionTimesMs, [1_800])
-  t.equal(c.check.deaths[0]?.lastDetectionWithStallsMs, 2_500)
+  t.strictSame(c.check.crashes[0]?.detectionTimesMs, [1_800])
+  t.equal(c.check.crashes[0]?.lastDetectionWithStallsMs, 2_500)
 })

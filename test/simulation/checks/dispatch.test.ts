@@ -16,7 +16,7 @@ function harness() {
   const time = { nowMs: 0 }
   const report = (invariant: string): void => void found.push(invariant)
   const check = new DispatchCheck({ report, nowMs: () => time.nowMs })
-  const made = (id: number, idempotent = false): void => check.made({ id, caller: 'a', idempotent, dueMs: 100 })
+  const made = (id: number, idempotent = false): void => check.recordCall({ id, caller: 'a', idempotent, dueMs: 100 })
   return { check, found, time, made }
 }
 
@@ -43,7 +43,7 @@ t.test('no violation is reported if each call has one correct outcome, even afte
   check.checkDispatcher('a', gauges)
   check.checkIdle('a', gauges)
   t.strictSame(found, [])
-  t.equal(check.settled, 5)
+  t.equal(check.settledCount, 5)
 })
 
 t.test('a second outcome for a call is a violation, even if only the pending call count reveals it', async (t) => {

@@ -201,7 +201,7 @@ t.test("a TTL may be measured from the key's arrival only if its message could h
     c.nowMs = 1_000
     c.wrote('k', '1', 2_000)
     c.nowMs = 50_000
-    c.checker.truth.replayedAtMs = replayedAtMs
+    c.checker.truth.lastReplayAtMs = replayedAtMs
     c.hears(c.set('k', '1'))
     c.observer.has('peer1', 'k', '1')
     c.nowMs = readAtMs
@@ -239,7 +239,7 @@ t.test('a value that belongs to an earlier incarnation of its writer is a violat
 
 t.test('a peer that uses believe() may adopt values from other peers, but not invent them', async (t) => {
   const c = harness()
-  const record = c.checker.truth.current('peer1')
+  const record = c.checker.truth.getLatestRecord('peer1')
   if (record !== undefined) record.canAdopt = true
   c.checker.truth.recordWrite('peer0', 'k', new TextEncoder().encode('adopted'), Infinity)
   c.hears(c.set('k', 'adopted'))

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { checkLeftovers } from '../../../simulation/checks/leftovers.js'
+import { checkResourcesReleased } from '../../../simulation/checks/leftovers.js'
 import { VirtualTransport } from '../../../simulation/world/transport.js'
 import { World } from '../../../simulation/world/world.js'
 
@@ -10,7 +10,7 @@ t.test('a leaked timer, transport or connection is a violation', async (t) => {
   const transport = new VirtualTransport(machine, world.network)
   const found = (): string[] => {
     const reported: string[] = []
-    checkLeftovers('a', clock, transport, (_, __, expected) => void reported.push(expected))
+    checkResourcesReleased('a', clock, transport, (_, __, expected) => void reported.push(expected))
     return reported
   }
   t.strictSame(found(), [])

@@ -78,7 +78,7 @@ t.test('a replayed message may make a crashed peer appear alive, but only soon a
   const c = harness()
   c.checker.onEnd(c.owner, 'crashed')
   c.hears(failed)
-  c.nowMs = c.checker.truth.replayedAtMs = 100_000
+  c.nowMs = c.checker.truth.lastReplayAtMs = 100_000
   c.hears(start)
   t.strictSame(c.found, [])
   c.hears(failed)

@@ -16,8 +16,8 @@ t.test('peers that receive the bootstrap message form a working cluster', async 
   )
   const newPeers = peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
   const message = encodeBootstrapMessage(newPeers, defaultConfig)
-  for (const peer of peers.slice(1)) peer.transport?.frameArrives(message, peerNameForIndex(0))
-  peers[0]?.transport?.frameArrives(encodeBootstrapMessage(newPeers.toReversed(), defaultConfig), peerNameForIndex(29))
+  for (const peer of peers.slice(1)) peer.transport?.receiveFrame(message, peerNameForIndex(0))
+  peers[0]?.transport?.receiveFrame(encodeBootstrapMessage(newPeers.toReversed(), defaultConfig), peerNameForIndex(29))
   t.ok(
     peers.every((peer) => peer.live().length === peers.length - 1),
     'each peer knows all others',

@@ -8,7 +8,7 @@ t.test('suspicions stay rare in a 1,000-peer cluster with 20% packet loss', asyn
   const peers = 1_000
   const maxSuspicions = 60
   const cluster = new Cluster({ peers, seed: 1, conditions: { loss: 0.2, latencyMs: [0.5, 1.5] } })
-  t.ok(cluster.assemble(() => {}))
+  t.ok(cluster.startAndJoinAll(() => {}))
   let suspicions = 0
   let deaths = 0
   cluster.onNotice = ({ name }, notice) => {

@@ -4,9 +4,9 @@ import { madeUpFilm } from '../fixtures/films.js'
 
 t.test('a busy millisecond gets more playback time than a quiet second', async (t) => {
   const pace = new PlaybackTiming(madeUpFilm(50))
-  t.ok(pace.realAt(1) > pace.realAt(1_000) - pace.realAt(1))
-  t.strictSame([pace.virtualAt(0), pace.virtualAt(playbackMs)], [0, 1_000])
-  const times = Array.from({ length: 201 }, (_, i) => pace.virtualAt(i * 100))
+  t.ok(pace.toPlaybackMs(1) > pace.toPlaybackMs(1_000) - pace.toPlaybackMs(1))
+  t.strictSame([pace.toVirtualMs(0), pace.toVirtualMs(playbackMs)], [0, 1_000])
+  const times = Array.from({ length: 201 }, (_, i) => pace.toVirtualMs(i * 100))
   t.strictSame(
     times,
     times.toSorted((a, b) => a - b),
@@ -20,5 +20,5 @@ t.test('simultaneous captions each get time to be read', async (t) => {
     [0, 6_000, 12_000, 18_000].map((ms) => pace.captionAt(ms)),
     [0, 1, 2, 3],
   )
-  t.equal(pace.virtualAt(6_000), 0)
+  t.equal(pace.toVirtualMs(6_000), 0)
 })

@@ -50,7 +50,7 @@ t.test('clock skew affects the wall clock only', async (t) => {
 t.test('after a stall, the event loop runs overdue timers first, then I/O callbacks, then immediates', async (t) => {
   const { world, machine: stalled, clock } = machine()
   const ran: string[] = []
-  const input = { run: () => void (stalled.defers('input', input) || ran.push(`input at ${clock.now()}`)) }
+  const input = { run: () => void (stalled.deferIfStalled('input', input) || ran.push(`input at ${clock.now()}`)) }
   stalled.pause(100)
   world.time.after(10_000, input)
   clock.soon(() => void ran.push(`soon at ${clock.now()}`))
@@ -80,7 +80,7 @@ t.test('a stalled process drops datagrams that overflow its receive buffer', asy
   stalled.pause(100)
   let kept = 0
   const before = { run: () => void kept++ }
-  for (let i = 0; i < 1_000; i++) stalled.defersDatagram(1_400, before)
+  for (let i = 0; i < 1_000; i++) stalled.deferDatagramIfStalled(1_400, before)
   stalled.time.step(200_000)
   while (stalled.time.step(200_000));
   t.equal(kept, Math.ceil(212_992 / (1_400 + 768)))

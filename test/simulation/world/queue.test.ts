@@ -1,17 +1,17 @@
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { EventQueue } from '../../../simulation/world/queue.js'
+import { VirtualEventQueue } from '../../../simulation/world/queue.js'
 
 function named(name: string, happened: string[]): { run(): void } {
   return { run: () => void happened.push(name) }
 }
 
-function drain(queue: EventQueue): void {
+function drain(queue: VirtualEventQueue): void {
   for (let next = queue.pop(); next !== undefined; next = queue.pop()) next.run()
 }
 
 t.test('events run in time order', async (t) => {
-  const queue = new EventQueue()
+  const queue = new VirtualEventQueue()
   const happened: string[] = []
   for (const atUs of [5, 1, 4, 2, 3]) queue.push(atUs, named(String(atUs), happened))
   t.equal(queue.nextAtUs, 1)
@@ -21,7 +21,7 @@ t.test('events run in time order', async (t) => {
 })
 
 t.test('events with the same time run in insertion order', async (t) => {
-  const queue = new EventQueue()
+  const queue = new VirtualEventQueue()
   const random = seededRandom(1)
   const happened: string[] = []
   const asked: { atUs: number; name: string }[] = []
@@ -36,7 +36,7 @@ t.test('events with the same time run in insertion order', async (t) => {
 })
 
 t.test('events can be added while others run', async (t) => {
-  const queue = new EventQueue()
+  const queue = new VirtualEventQueue()
   const random = seededRandom(2)
   let nowUs = 0
   let taken = 0

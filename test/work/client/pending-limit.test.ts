@@ -40,7 +40,7 @@ t.test('starts queued calls asynchronously and in order when capacity becomes av
   t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls can wait as can be in flight')
   t.throws(() => queue.check(), { code: 'ERR_OVERLOAD' })
   queue.pending--
-  queue.callEnded()
+  queue.onCallEnded()
   t.equal(started.length, 3)
   soon.shift()?.()
   t.strictSame(started.slice(3), ['c'])

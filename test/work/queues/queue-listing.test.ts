@@ -1,12 +1,12 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
-import type { EngineDirectory } from '../../../lib/queue/engine.js'
+import type { EnginePeerRegistry } from '../../../lib/queue/engine.js'
 import { Dispatcher, openQueue, Queue } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { World } from '../../fixtures/world.js'
 
 /** Creates an in-memory queue whose peer registry (the engine's `directory`) is supplied by the test. */
-async function queueWith(directory: Partial<EngineDirectory>): Promise<Queue> {
+async function queueWith(directory: Partial<EnginePeerRegistry>): Promise<Queue> {
   const { engine } = await openQueue('memory:')
   const whole = { announce: async () => undefined, peers: async () => [], localAddress: async () => undefined }
   return new Queue('memory:', Object.assign(engine, { directory: { ...whole, ...directory } }))

@@ -5,8 +5,8 @@ t.test("a worker's estimated load is its latest reported load plus the calls sen
   const load = new LoadEstimate()
   t.equal(load.inflight, 0)
   load.report(5, 10)
-  load.callSent()
-  load.callSent()
+  load.recordCallSent()
+  load.recordCallSent()
   t.equal(load.inflight, 12)
   load.report(4, 100)
   t.equal(load.inflight, 12, 'gossip older than the last reply is ignored')
@@ -16,10 +16,10 @@ t.test("a worker's estimated load is its latest reported load plus the calls sen
 
 t.test("a worker's estimated load is at least the number of calls this caller has in flight to it", async (t) => {
   const load = new LoadEstimate()
-  for (let i = 0; i < 5; i++) load.callSent()
+  for (let i = 0; i < 5; i++) load.recordCallSent()
   load.report(1, 0)
   t.equal(load.inflight, 5)
-  load.callEnded()
+  load.recordCallEnded()
   t.equal(load.inflight, 4)
 })
 

@@ -10,8 +10,8 @@ import {
 
 const place = (peer: string, more: Partial<WorkerCandidate> = {}): WorkerCandidate => ({
   peer,
-  pressure: 0,
-  ownPressure: more.pressure ?? 0,
+  utilization: 0,
+  serviceUtilization: more.utilization ?? 0,
   outstanding: 0,
   status: undefined,
   ...more,
@@ -37,12 +37,12 @@ t.test('every policy returns the only candidate, or undefined if there is none',
 
 t.test('prefers the worker with less total load, unless only the other has a free slot for the call', async (t) => {
   const random = seededRandom(1)
-  const streaming = place('streaming', { pressure: 5, ownPressure: 0.75 })
-  for (const [pressure, chosen] of [
+  const streaming = place('streaming', { utilization: 5, serviceUtilization: 0.75 })
+  for (const [utilization, chosen] of [
     [0.75, 'plain'],
     [1, 'streaming'],
   ] as const) {
-    const two = [place('plain', { pressure }), streaming]
+    const two = [place('plain', { utilization }), streaming]
     t.strictSame(
       counts(() => choose('p2c', two, random, no), 20),
       { [chosen]: 20 },
@@ -53,7 +53,7 @@ t.test('prefers the worker with less total load, unless only the other has a fre
 
 t.test('the p2c policy never chooses the busiest of three workers, and spreads calls evenly on a tie', async (t) => {
   const random = seededRandom(1)
-  const busy = [place('a', { pressure: 1 }), place('b'), place('c')]
+  const busy = [place('a', { utilization: 1 }), place('b'), place('c')]
   const { a, b = 0, c = 0 } = counts(() => choose('p2c', busy, random, no))
   t.equal(a, undefined)
   t.ok(Math.abs(b - c) < 300)

@@ -8,9 +8,9 @@ import { openQueue } from '../../../lib/work/index.js'
 import { encodeDefinition, type ScheduleRecord } from '../../../lib/work/schedules/schedule.js'
 import { ScheduleStore } from '../../../lib/work/schedules/schedule-store.js'
 import { parseScheduleOptions } from '../../../lib/work/options.js'
-import { getPayloadForm } from '../../../lib/work/wire/payload.js'
+import { getPayloadFormat } from '../../../lib/work/wire/payload.js'
 
-const parts = { when: { everyMs: 1_000 }, form: getPayloadForm(''), input: new Uint8Array(0) }
+const parts = { when: { everyMs: 1_000 }, format: getPayloadFormat(''), input: new Uint8Array(0) }
 const definition = encodeDefinition({ ...parseScheduleOptions({}, 0), ...parts })
 
 function record(lastMs: number): ScheduleRecord {

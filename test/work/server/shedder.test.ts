@@ -129,7 +129,7 @@ t.test('calls that finish just before their deadline trigger shedding only after
     watch()
     const callAt = (at: number) => ({
       arrivedAt: at,
-      unreadMs: starts.unreadMs,
+      socketWaitMs: starts.socketWaitMs,
       startedAt: at + 900,
       dueAt: at + 1_000,
     })

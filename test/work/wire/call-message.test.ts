@@ -3,14 +3,14 @@ import t from 'tap'
 import {
   writeAttemptFields,
   CallFlag,
-  type CallHead,
+  type CallHeader,
   createCallMessage,
   readCall,
   maxTraceBytes,
 } from '../../../lib/work/wire/call-message.js'
 import {
-  createFrameHead,
-  messageHeadBytes,
+  createFrameHeader,
+  messageHeaderBytes,
   MessageKind,
   allocateMessage,
   readMessages,
@@ -34,7 +34,7 @@ t.test('a call message survives an encode and decode round trip for any attempt 
         const keyBytes = key === undefined ? key : Buffer.from(key)
         const message = createCallMessage(flags, Buffer.from(service), keyBytes, input, trace)
         writeAttemptFields(message, serial, attempt, budgetMs)
-        const bytes = Buffer.concat([createFrameHead(7, 9), message, allocateMessage(MessageKind.cancel, 3, 0)])
+        const bytes = Buffer.concat([createFrameHeader(7, 9), message, allocateMessage(MessageKind.cancel, 3, 0)])
         const seen: unknown[] = []
         const isWell = readMessages(bytes, ({ kind, serial: of, at, end }) => {
           const head = kind === MessageKind.call ? readCall(bytes, at, end) : undefined
@@ -54,9 +54,9 @@ t.test('a call message survives an encode and decode round trip for any attempt 
 })
 
 t.test('a call message with an oversized trace context is rejected as malformed', async (t) => {
-  const read = (bytes: number): CallHead | undefined => {
+  const read = (bytes: number): CallHeader | undefined => {
     const message = createCallMessage(CallFlag.traced, Buffer.from('s'), undefined, undefined, new Uint8Array(bytes))
-    return readCall(message, messageHeadBytes, message.length)
+    return readCall(message, messageHeaderBytes, message.length)
   }
   t.equal(read(maxTraceBytes)?.trace?.length, maxTraceBytes)
   t.equal(read(maxTraceBytes + 1), undefined)

@@ -2,11 +2,11 @@ import fc from 'fast-check'
 import t from 'tap'
 import {
   createCountMessage,
-  createFrameHead,
+  createFrameHeader,
   toWireIncarnation,
-  messageHeadBytes,
+  messageHeaderBytes,
   MessageKind,
-  readFrameHead,
+  readFrameHeader,
   readMessages,
   readSerials,
   readU32,
@@ -18,7 +18,7 @@ import {
 import { assertProperty } from '../../fixtures/holds.js'
 
 t.test('a frame header holds the sender and receiver incarnations, and invalid headers are rejected', async (t) => {
-  t.strictSame(readFrameHead(createFrameHead(5, 0)), { sender: 5, receiver: 0 })
+  t.strictSame(readFrameHeader(createFrameHeader(5, 0)), { sender: 5, receiver: 0 })
   for (const bad of [
     [],
     [0x77],
@@ -26,7 +26,7 @@ t.test('a frame header holds the sender and receiver incarnations, and invalid h
     [0x77, 2, 0, 0, 0, 1, 0, 0, 0, 0],
     [0x77, 1, 0, 0, 0, 0, 0, 0, 0, 0],
   ]) {
-    t.equal(readFrameHead(Uint8Array.from(bad)), undefined)
+    t.equal(readFrameHeader(Uint8Array.from(bad)), undefined)
   }
 })
 
@@ -37,13 +37,13 @@ t.test('an incarnation shortened to 32 bits is never 0, and consecutive incarnat
 
 t.test('32-bit counts and call serial numbers survive an encode and decode round trip', async (t) => {
   const count = createCountMessage(MessageKind.credit, 5, 2 ** 32 - 1)
-  t.equal(readU32(count, messageHeadBytes), 2 ** 32 - 1)
-  const refusal = createRejectionMessage(1, { stamp: 2, inflight: 3 }, RejectionReason.busy, 1e12)
-  t.equal(refusal.length, messageHeadBytes + rejectionBytes)
+  t.equal(readU32(count, messageHeaderBytes), 2 ** 32 - 1)
+  const refusal = createRejectionMessage(1, { sequence: 2, inflight: 3 }, RejectionReason.busy, 1e12)
+  t.equal(refusal.length, messageHeaderBytes + rejectionBytes)
   const calls = Array.from({ length: 10_000 }, (_, i) => ({ serial: 2 ** 32 - 1 - i }))
   const messages = createSerialListMessages(MessageKind.verifyRunning, calls)
   t.equal(messages.length, 2)
-  const serials = messages.flatMap((message) => readSerials(message, messageHeadBytes, message.length))
+  const serials = messages.flatMap((message) => readSerials(message, messageHeaderBytes, message.length))
   t.strictSame(
     serials,
     calls.map(({ serial }) => serial),
@@ -54,7 +54,7 @@ t.test('32-bit counts and call serial numbers survive an encode and decode round
 t.test('parsing arbitrary bytes never throws or yields a message that extends past the frame', async () => {
   assertProperty(
     fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
-      const bytes = Buffer.concat([createFrameHead(1, 1), tail])
+      const bytes = Buffer.concat([createFrameHeader(1, 1), tail])
       readMessages(bytes, ({ at, end }) => {
         if (at > end || end > bytes.length) throw new Error('beyond the end')
         return true

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { getPeerPort } from '../../../lib/peer/port.js'
-import { createFrameHead, toWireIncarnation } from '../../../lib/work/wire/frame.js'
+import { createFrameHeader, toWireIncarnation } from '../../../lib/work/wire/frame.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Crew } from '../fixtures/crew.js'
 
@@ -44,7 +44,7 @@ for (const days of [24, 26, 49, 50, 80, -1, -30]) {
 t.test("a late frame from a peer's previous incarnation does not fail calls to its new incarnation", async (t) => {
   for (const days of [0, 30]) {
     const { crew, restart } = await calling()
-    const late = createFrameHead(toWireIncarnation(getPeerPort(crew.peer(0)).incarnation), 0)
+    const late = createFrameHeader(toWireIncarnation(getPeerPort(crew.peer(0)).incarnation), 0)
     await restart(days * dayMs)
     await crew.value(crew.work(1).request('echo', 0, { timeout: 1_000 }))
     const call = crew.watch(crew.work(1).request('echo', 'ok', { timeout: 1_000 }))

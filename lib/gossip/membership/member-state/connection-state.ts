@@ -1,4 +1,4 @@
-import { crossings, thresholds } from '../../../common/pure/thresholds.js'
+import { thresholdHits, thresholds } from '../../../common/pure/thresholds.js'
 
 /** A connection is overloaded above this multiple of `highWaterMarkBytes`. */
 const overloadFactor = 4
@@ -60,7 +60,7 @@ export class ConnectionState {
     const connection = ConnectionState.#getWritableState(member)
     const hasShrunk = bytes < connection.#lastKnownBacklogBytes
     connection.#lastKnownBacklogBytes = bytes
-    if (connection.isCongested) crossings.highWaterMarkBytes++
+    if (connection.isCongested) thresholdHits.highWaterMarkBytes++
     else connection.blockingSince = Infinity
     return hasShrunk
   }
@@ -77,7 +77,7 @@ export class ConnectionState {
   // ---- requests and responses
 
   /** Counts a datagram that asks for a response, and returns `unansweredDatagrams`. */
-  static countDatagram(member: HasConnectionState): number {
+  static recordDatagramRequest(member: HasConnectionState): number {
     return ++ConnectionState.#getWritableState(member).unansweredDatagrams
   }
 

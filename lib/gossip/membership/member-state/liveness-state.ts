@@ -1,4 +1,4 @@
-import type { PhiAccrualDetector } from '../phi.js'
+import type { BasePhiDetector } from '../phi.js'
 import { Suspicion } from './suspicion.js'
 
 /** The liveness of a member. The public API treats `suspect` as alive. */
@@ -16,7 +16,7 @@ export class LivenessState {
   static readonly initial: Readonly<LivenessState> = Object.freeze(new LivenessState())
 
   /** The failure detector for the member's heartbeats. Set only while this peer watches the member. */
-  detector: PhiAccrualDetector | undefined = undefined
+  detector: BasePhiDetector | undefined = undefined
   /** Whether the member is watched only until its next heartbeat, for example because it didn't respond to a digest. */
   isWatchedTemporarily = false
   probedAt = -Infinity
@@ -24,11 +24,11 @@ export class LivenessState {
   /** The heartbeat with which the member last refuted a suspicion. */
   refutedBeat = 0
   /** The member's heartbeat when it was declared dead. Only a higher one revives it. */
-  deadBeat = 0
+  heartbeatAtDeath = 0
   /** When the member died or left, or Infinity while it is live. */
   stoppedAt = Infinity
   /** Whether the member was declared dead because of a refused connection. */
-  wasRefused = false
+  wasConnectionRefused = false
   /**
    * Whether the member turned out to be alive after a refused connection, in which case later refusals prove nothing.
    */
@@ -51,7 +51,7 @@ export class LivenessState {
 
   // ---- watching
 
-  static watch(member: HasLivenessState, detector: PhiAccrualDetector): void {
+  static watch(member: HasLivenessState, detector: BasePhiDetector): void {
     LivenessState.#getWritableState(member).detector = detector
   }
 
@@ -87,14 +87,14 @@ export class LivenessState {
 
   // ---- death
 
-  static markRefused(member: HasLivenessState): void {
-    LivenessState.#getWritableState(member).wasRefused = true
+  static markConnectionRefused(member: HasLivenessState): void {
+    LivenessState.#getWritableState(member).wasConnectionRefused = true
   }
 
   static markStopped(member: HasLivenessState, how: 'dead' | 'left', at: number): void {
     const liveness = LivenessState.#getWritableState(member)
     member.state = how
-    liveness.deadBeat = member.beat
+    liveness.heartbeatAtDeath = member.beat
     liveness.stoppedAt = at
     liveness.suspicion = undefined
   }
@@ -104,7 +104,7 @@ export class LivenessState {
     member.state = 'alive'
     liveness.stoppedAt = Infinity
     liveness.suspicion = undefined
-    if (liveness.wasRefused) liveness.ignoresRefusals = true
+    if (liveness.wasConnectionRefused) liveness.ignoresRefusals = true
   }
 
   // ---- after this process was suspended

@@ -65,7 +65,7 @@ export class Suspicion {
     this.isReportedDead = true
   }
 
-  countCheck(): void {
+  recordDeathCheck(): void {
     this.deathCheckCount++
   }
 }

@@ -12,7 +12,7 @@ const probeTimeoutMs = 1_000
  * directory even if a new one reuses its path and inode. An open file descriptor would prevent that reuse, but would
  * also block `umount`.
  */
-export class RootGuard {
+export class RootWatcher {
   /** Set when there is an event for the directory itself. A deletion and a `chmod` produce the same event. */
   hadEvent = false
   readonly #path: string
@@ -33,7 +33,7 @@ export class RootGuard {
    * checks whether both watchers see it. Resolves to undefined if the probe fails, for example in a read-only
    * directory.
    */
-  async isSameAs(earlier: RootGuard): Promise<boolean | undefined> {
+  async isSameAs(earlier: RootWatcher): Promise<boolean | undefined> {
     if (!this.#watcher || !earlier.#watcher) return undefined
     const probe = tempPathIn(this.#path)
     const seen = deferred<true>()
